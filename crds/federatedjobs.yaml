@@ -79,6 +79,7 @@ spec:
                     - BoostedTrees
                     - Regression
                     - Custom
+                    - CustomAggregator
                     default: FedAvg
                   rounds:
                     description: Number of rounds. Only cross-site evaluations accept 0.
@@ -165,9 +166,9 @@ spec:
                     properties:
                       evaluate:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
-                          FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom: Whether every site evaluates
-                          the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is
-                          a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
+                          FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom, CustomAggregator: Whether every
+                          site evaluates the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the
+                          final model is a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
                         type: boolean
                       weighting:
                         description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:
@@ -560,14 +561,14 @@ spec:
                         minimum: 3
                         maximum: 1000000
                   file:
-                    description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
-                      ''_'', ''-'', ''.'' and ''/'', without ''..''.'
+                    description: 'Custom, CustomAggregator: Python file of the workflow, among the files of the trainer. Allowed: a relative path
+                      of letters, digits, ''_'', ''-'', ''.'' and ''/'', without ''..''.'
                     type: string
                     minLength: 1
                     maxLength: 253
                     pattern: ^\.?[A-Za-z0-9_][A-Za-z0-9_.-]*(/\.?[A-Za-z0-9_][A-Za-z0-9_.-]*)*$
                   customOptions:
-                    description: 'Custom: Values for the class Options in the file, at most 16384 bytes as JSON.'
+                    description: 'Custom, CustomAggregator: Values for the class Options in the file, at most 16384 bytes as JSON.'
                     type: object
                     maxProperties: 64
                     x-kubernetes-preserve-unknown-fields: true
@@ -576,19 +577,19 @@ spec:
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
                 - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
                   message: 'options: must be set if type is Statistics or Regression'
-                - rule: '!(has(self.file)) || self.type in [''Custom'']'
-                  message: 'file: must not be set unless type is Custom'
-                - rule: (has(self.file)) || !(self.type in ['Custom'])
-                  message: 'file: must be set if type is Custom'
-                - rule: '!(has(self.customOptions)) || self.type in [''Custom'']'
-                  message: 'customOptions: must not be set unless type is Custom'
+                - rule: '!(has(self.file)) || self.type in [''Custom'', ''CustomAggregator'']'
+                  message: 'file: must not be set unless type is Custom or CustomAggregator'
+                - rule: (has(self.file)) || !(self.type in ['Custom', 'CustomAggregator'])
+                  message: 'file: must be set if type is Custom or CustomAggregator'
+                - rule: '!(has(self.customOptions)) || self.type in [''Custom'', ''CustomAggregator'']'
+                  message: 'customOptions: must not be set unless type is Custom or CustomAggregator'
                 - rule: '!(has(self.options) && has(self.options.evaluate)) || self.type in [''FedAvg'', ''FedBuff'', ''CrossSiteEvaluation'',
                     ''PeerCrossSiteEvaluation'', ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'',
                     ''SCAFFOLD'', ''FedNova'', ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'',
-                    ''Alone'', ''Custom'']'
+                    ''Alone'', ''Custom'', ''CustomAggregator'']'
                   message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, PeerCrossSiteEvaluation, Cyclic,
                     PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA,
-                    CenteredClipping, NormClipping, Alone or Custom'
+                    CenteredClipping, NormClipping, Alone, Custom or CustomAggregator'
                 - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
@@ -1284,7 +1285,8 @@ spec:
                         - Minimize
                         - Maximize
                   deliver:
-                    description: 'Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model. Default: true.'
+                    description: 'Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model, or their part
+                      of other results. Default: true.'
                     type: boolean
                   masterWeights:
                     description: 'Whether the server keeps tensors of fewer than 32 bits as float32 between rounds. false saves disk space; it
@@ -1951,9 +1953,9 @@ spec:
               message: 'server.aggregators: must be 0 with secure aggregation; they read single updates'
             - rule: '!self.?privacy.?differential.hasValue() || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'', ''FedOpt'', ''FedBuff'',
                 ''FedDyn'', ''Ditto'', ''Cyclic'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'', ''Swarm'',
-                ''Gossip'', ''PeerCyclic'', ''Alone'']'
+                ''Gossip'', ''PeerCyclic'', ''Alone'', ''CustomAggregator'']'
               message: 'privacy.differential: must not be set unless sites send only an update a round: FedAvg, FedProx, FedAvgM, FedOpt, FedBuff,
-                FedDyn, Ditto, Cyclic, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic, Alone'
+                FedDyn, Ditto, Cyclic, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Swarm, Gossip, PeerCyclic, Alone, CustomAggregator'
             - rule: '!self.?privacy.?differential.hasValue() || self.?model.?initial.hasValue()'
               message: 'model.initial: must be set with privacy.differential; a model that a site offers could depend on its data'
             - rule: self.?privacy.?differential.hasValue() || self.sites.all(site, !has(site.examples))

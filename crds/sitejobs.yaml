@@ -205,6 +205,7 @@ spec:
                     - BoostedTrees
                     - Regression
                     - Custom
+                    - CustomAggregator
                     default: FedAvg
                   rounds:
                     description: Number of rounds. Only cross-site evaluations accept 0.
@@ -291,9 +292,9 @@ spec:
                     properties:
                       evaluate:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
-                          FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom: Whether every site evaluates
-                          the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is
-                          a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
+                          FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom, CustomAggregator: Whether every
+                          site evaluates the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the
+                          final model is a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
                         type: boolean
                       weighting:
                         description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:
@@ -686,14 +687,14 @@ spec:
                         minimum: 3
                         maximum: 1000000
                   file:
-                    description: 'Custom: Python file of the workflow, among the files of the trainer. Allowed: a relative path of letters, digits,
-                      ''_'', ''-'', ''.'' and ''/'', without ''..''.'
+                    description: 'Custom, CustomAggregator: Python file of the workflow, among the files of the trainer. Allowed: a relative path
+                      of letters, digits, ''_'', ''-'', ''.'' and ''/'', without ''..''.'
                     type: string
                     minLength: 1
                     maxLength: 253
                     pattern: ^\.?[A-Za-z0-9_][A-Za-z0-9_.-]*(/\.?[A-Za-z0-9_][A-Za-z0-9_.-]*)*$
                   customOptions:
-                    description: 'Custom: Values for the class Options in the file, at most 16384 bytes as JSON.'
+                    description: 'Custom, CustomAggregator: Values for the class Options in the file, at most 16384 bytes as JSON.'
                     type: object
                     maxProperties: 64
                     x-kubernetes-preserve-unknown-fields: true
@@ -702,19 +703,19 @@ spec:
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
                 - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
                   message: 'options: must be set if type is Statistics or Regression'
-                - rule: '!(has(self.file)) || self.type in [''Custom'']'
-                  message: 'file: must not be set unless type is Custom'
-                - rule: (has(self.file)) || !(self.type in ['Custom'])
-                  message: 'file: must be set if type is Custom'
-                - rule: '!(has(self.customOptions)) || self.type in [''Custom'']'
-                  message: 'customOptions: must not be set unless type is Custom'
+                - rule: '!(has(self.file)) || self.type in [''Custom'', ''CustomAggregator'']'
+                  message: 'file: must not be set unless type is Custom or CustomAggregator'
+                - rule: (has(self.file)) || !(self.type in ['Custom', 'CustomAggregator'])
+                  message: 'file: must be set if type is Custom or CustomAggregator'
+                - rule: '!(has(self.customOptions)) || self.type in [''Custom'', ''CustomAggregator'']'
+                  message: 'customOptions: must not be set unless type is Custom or CustomAggregator'
                 - rule: '!(has(self.options) && has(self.options.evaluate)) || self.type in [''FedAvg'', ''FedBuff'', ''CrossSiteEvaluation'',
                     ''PeerCrossSiteEvaluation'', ''Cyclic'', ''PeerCyclic'', ''Swarm'', ''Gossip'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'',
                     ''SCAFFOLD'', ''FedNova'', ''FedDyn'', ''Ditto'', ''Median'', ''TrimmedMean'', ''Krum'', ''RFA'', ''CenteredClipping'', ''NormClipping'',
-                    ''Alone'', ''Custom'']'
+                    ''Alone'', ''Custom'', ''CustomAggregator'']'
                   message: 'options.evaluate: must not be set unless type is FedAvg, FedBuff, CrossSiteEvaluation, PeerCrossSiteEvaluation, Cyclic,
                     PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, Ditto, Median, TrimmedMean, Krum, RFA,
-                    CenteredClipping, NormClipping, Alone or Custom'
+                    CenteredClipping, NormClipping, Alone, Custom or CustomAggregator'
                 - rule: '!(has(self.options) && has(self.options.weighting)) || self.type in [''FedAvg'', ''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'',
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,

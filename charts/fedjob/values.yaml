@@ -143,7 +143,7 @@ server:
       # Whether code from the job itself (`spec.trainer.files`, or arguments in `spec.model.initial.object`)
       # may create an initial model: Allow or Deny.
       inlineCode: Allow
-    # Whether a job may run its own workflow (`spec.workflow.type: Custom`) in its server: Allow or Deny.
+    # Whether a job may run its own code (the workflows Custom and CustomAggregator) in its server: Allow or Deny.
     # That code can read the key of this server and the update of each site.
     customWorkflow: Deny
 

@@ -52,6 +52,7 @@ from fedjob.api.v1alpha1.names import (
     Kind as Kind,
     is_own as is_own,
 )
+from fedjob.base.environment import CODE_FOLDER as CODE_FOLDER
 # isort: on
 
 API_VERSION: Final = f"{GROUP}/v1alpha1"
@@ -100,7 +101,6 @@ OWN_INIT_CONTAINERS = INITIAL_MODEL, TAKE_MODEL, RUN_FOLDER_MAKER = "initial-mod
 TRACKER: Final = "tracker"  # the native sidecar of a server with spec.tracking
 CONFIG_FOLDER: Final = "/etc/fedjob"
 TLS_FOLDER: Final = "/var/run/fedjob/tls"
-CODE_FOLDER: Final = "/opt/fedjob/trainer"
 DATA_FOLDER: Final = "/data"
 AUDIT_MOUNT: Final = "/var/log/fedjob-audit"
 PRIVACY_MOUNT: Final = "/var/lib/fedjob-privacy"

@@ -1,6 +1,6 @@
 """The table of algorithms: `spec.workflow.type` → what the server and the sites run.
 
-Every workflow in `api.v1alpha1.workflows` has a line here, except Custom, whose algorithm is the user's file.
+Every workflow in `api.v1alpha1.workflows` has a line here, except those whose algorithm is the user's file.
 """
 
 from collections.abc import Mapping
@@ -8,8 +8,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from .api import Custom
-from .api.v1alpha1.workflows import traits_of
+from .api.v1alpha1.workflows import CLASSES
+from .api.v1alpha1.workflows.custom import FileWorkflow
+from .base.sibling_files import Read, find_siblings
 from .tabular.boosted_trees import tasks as boosting_tasks
 from .tabular.boosted_trees.server import algorithm as boosted_trees
 from .tabular.regression import tasks as regression_tasks
@@ -92,15 +93,26 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
 }
 
 
-def algorithm_for(workflow: Mapping[str, Any], code: str) -> AnyAlgorithm:
+# The sites of a custom aggregator never load its file. They answer the tasks of a built-in rule.
+_AT_SITES = {"CustomAggregator": "Median"}
+
+
+def name_at_sites(workflow_type: str) -> str:
+    """Return the type whose algorithm the sites of a workflow run."""
+    return _AT_SITES.get(workflow_type, workflow_type)
+
+
+def algorithm_for(workflow: Mapping[str, Any], code: str, read: Read = lambda _: None) -> AnyAlgorithm:
     """Return the algorithm of a workflow, built in or the user's own.
 
-    workflow: as in a job file, with its type. code: the text of a Custom workflow's file.
-    Raises JobFailed if that file or its options are invalid.
+    workflow: as in a job file, with its type. code: the text of its file. read: returns the job's other files.
+    Raises JobFailed if those files or the options are invalid.
     """
     name = workflow["type"]
-    if traits_of(name).runs_user_code:
-        own = custom.UserWorkflow(Custom.model_validate(workflow), code)
+    kind = CLASSES.get(name)
+    if kind is not None and issubclass(kind, FileWorkflow):
+        parsed = kind.model_validate(workflow)
+        own = custom.UserWorkflow(parsed, code, find_siblings(parsed.file, code, read))
         return Algorithm(own.State, own.start, own.server, own.TASK_KINDS, client=own.client)
     if name not in WORKFLOWS:
         raise KeyError(f"the workflow {name} has no algorithm in fedjob.algorithms.WORKFLOWS")

@@ -28,10 +28,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Workflow
+from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
 from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
 from .api.v1alpha1.workflows.custom import file_of
+from .base.sibling_files import find_siblings, read_from
 from .local.simulation.faults import Crash, Faults, Killed
 from .local.simulation.network import Network
 from .local.simulation.script import Decline, Script, answering, run_script
@@ -168,7 +169,7 @@ def _server_config(
     examples: Mapping[str, int] | None = None,
     evaluate_only: Sequence[str] = (),
 ) -> ServerConfig:
-    """Return the configuration of a job. It is not validated: it has no trainer, and its sites may have any name."""
+    """Return the configuration of a job. It is not validated: its trainer is empty, and its sites may have any name."""
     declared = examples or {}
     listed = tuple(
         JobSite.model_construct(
@@ -177,15 +178,18 @@ def _server_config(
         for s in sites
     )
     of_model = ModelSpec.model_construct(exchange=exchange)
-    spec = JobSpec.model_construct(workflow=workflow, sites=listed, model=of_model, privacy=privacy)
+    spec = JobSpec.model_construct(
+        workflow=workflow, trainer=Trainer.model_construct(), sites=listed, model=of_model, privacy=privacy
+    )
     _check_evaluators(spec, evaluate_only)
     has_initial = model is not None and workflow.traits.starts_from_model
     workflow_file = file_of(workflow)
+    code = Path(workflow_file).read_text(encoding="utf-8") if workflow_file else ""
     return ServerConfig.model_construct(
         job=FederatedJob.model_construct(metadata=Metadata(name="test"), spec=spec),
         uid="test", attempt=1, trust_domain="test", listen="", tls=top, run=top, state=top,
         initial=write_values(top / "initial", model).path if has_initial else None,
-        workflow_code=Path(workflow_file).read_text(encoding="utf-8") if workflow_file else "",
+        workflow_code=code, workflow_siblings=find_siblings(workflow_file, code, read_from(Path())),
     )  # fmt: skip
 
 
@@ -205,6 +209,7 @@ def _site_config(server: ServerConfig, site: str) -> SiteConfig:
     return SiteConfig(
         job="test", uid="test", attempt=1, trust_domain="test", site=site, sites=tuple(s.name for s in spec.sites),
         workflow=spec.workflow.model_dump(by_alias=True), workflow_code=server.workflow_code, server="", server_name="",
+        workflow_siblings=server.workflow_siblings,
         tls=server.tls, work=server.run / f"site-{site}", server_lost_seconds=0.0, evaluators=spec.evaluators,
         **exchanged(spec.model.exchange, privacy), **restrictions(spec.workflow, privacy),
         **protections(privacy, spec.workflow, len(spec.training_sites), examples),

@@ -63,6 +63,7 @@ def test_nothing_is_dispatched_through_strings() -> None:
                     "deprecated.py",
                     "preload.py",
                     "script.py",
+                    "siblings.py",
                     "site_process.py",
                 )
             ),

@@ -21,7 +21,7 @@ WORKFLOWS = [kind.model_fields["type"].default for kind in get_args(get_args(api
 # Workflow -> why its results cannot be compared: it is not repeatable, or newer than the release.
 # FedBuff is compared with a buffer of all sites; a smaller one takes updates in their order of arrival.
 # Differential privacy is never repeatable, so test_stored_runs.py checks what it has spent instead.
-LEFT_OUT = {}
+LEFT_OUT = {"CustomAggregator": "no release has it yet"}
 
 TREES = {"maxDepth": 3, "bins": 16}
 REGRESSION = yaml.safe_load((releases.JOBS / "regression.yaml").read_text())["spec"]["workflow"]["options"]

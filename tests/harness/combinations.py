@@ -8,6 +8,7 @@ from fedjob.training.workflows import refusal
 
 NEEDED = {
     "Custom": {"file": "flow.py"},
+    "CustomAggregator": {"file": "flow.py"},
     "Krum": {"quorum": 5},
     "Split": {"options": {"top": "e"}},
     "Regression": {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}},

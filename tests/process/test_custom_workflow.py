@@ -54,7 +54,7 @@ def test_the_client_part_runs_at_the_site(tmp_path: Path) -> None:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("code", "message"),
-    [(RAISES_WHEN_WRITTEN, "3: ZeroDivisionError: division by zero"), ("import time", "1: imports time")],
+    [(RAISES_WHEN_WRITTEN, "3: ZeroDivisionError: division by zero"), ("import absent", "1: ModuleNotFoundError")],
     ids=["raises", "invalid"],
 )
 def test_a_mistake_fails_the_job_without_a_restart(tmp_path: Path, code: str, message: str) -> None:

@@ -45,7 +45,7 @@ from fedjob.api.v1alpha1.workflows.alone import Alone
 from fedjob.api.v1alpha1.workflows.boosted_trees import BoostedTrees
 from fedjob.api.v1alpha1.workflows.centered_clipping import CenteredClipping
 from fedjob.api.v1alpha1.workflows.cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
-from fedjob.api.v1alpha1.workflows.custom import Custom
+from fedjob.api.v1alpha1.workflows.custom import Custom, CustomAggregator
 from fedjob.api.v1alpha1.workflows.cyclic import Cyclic, PeerCyclic
 from fedjob.api.v1alpha1.workflows.ditto import Ditto
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvg, FedAvgOptions
@@ -82,6 +82,7 @@ __all__ = [
     "Condition",
     "CrossSiteEvaluation",
     "Custom",
+    "CustomAggregator",
     "Cyclic",
     "Differential",
     "Ditto",

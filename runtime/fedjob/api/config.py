@@ -19,6 +19,7 @@ from typing import Annotated, Any, Literal, NamedTuple, TypeVar
 from pydantic import (
     BaseModel,
     ConfigDict,
+    Field,
     PlainSerializer,
     ValidationError,
     ValidatorFunctionWrapHandler,
@@ -156,6 +157,8 @@ class ServerConfig(_Config):
     initial: AnyPath | None = None  # safetensors file of the initial model
     initial_job_uid: str = ""  # of the job that it was copied from
     workflow_code: str = ""  # text of the file of a Custom workflow
+    # The files that it imports, in a local run. On a cluster, they are among spec.trainer.files.
+    workflow_siblings: dict[str, str] = Field(default_factory=dict)
     report: Report | None = None
     termination: AnyPath | None = None  # file for the job's result, read by the process's supervisor
     metrics: str | None = None  # host:port of the Prometheus endpoint
@@ -177,6 +180,8 @@ class SiteConfig(_Config):
     evaluators: tuple[str, ...] = ()  # those of `sites` that only evaluate
     workflow: dict[str, Any]  # as in the job file, including defaults
     workflow_code: str = ""  # text of the file of a Custom workflow
+    # The files that it imports, in a local run. On a cluster, they are among spec.trainer.files.
+    workflow_siblings: dict[str, str] = Field(default_factory=dict)
     params_type: str  # FULL or DIFF
     int8_diff: bool = False  # whether differences travel as int8 blocks
     include: tuple[str, ...] = ()  # patterns of tensor names to exchange; empty: all

@@ -10,6 +10,7 @@ OWN_PREFIX = "FEDJOB_"
 CPUS_VARIABLE = "FEDJOB_CPUS"  # a container's limit or allocation, which its cgroups do not show under every engine
 RECORD_FILE_VARIABLE = "FEDJOB_RECORD_FILE"  # from which the operator takes the record, after the process
 TASK_VARIABLE = "FEDJOB_TASK"  # the folder of the one task for which a script is started; see `per_task`
+CODE_FOLDER = "/opt/fedjob/trainer"  # in a container: spec.trainer.files, read-only
 CODE_COPY = "/tmp/fedjob-work"  # in a container; see `launch.code_copy`
 UNIX_SCHEME = "unix:"  # of an address that is the path of a socket, as in gRPC
 # Variables with which launchers describe a process's rank, and others that torchrun reads.

@@ -310,6 +310,7 @@ def validate(job: OptionalJobFile = None) -> None:
     """
     from ..base.text.formatting import plural
     from ..local.python_command import describe_missing_script
+    from ..local.workflow_files import check_workflow
 
     job = choose_job_file(job)
     parsed = _load(job)
@@ -318,6 +319,11 @@ def validate(job: OptionalJobFile = None) -> None:
     if missing := describe_missing_script(parsed.spec.trainer, job.parent):
         say_error(f"{missing}; for a local run, create it or correct the command")
         verdict = verdict if parsed.spec.trainer.image else "but its script is missing"
+    try:
+        for warning in check_workflow(parsed.spec, job.parent):
+            say_error(f"warning: {warning}")
+    except FedJobError as e:
+        _refuse(str(e))
     _note_unused(parsed)
     if parsed.spec.privacy.masks:
         from ..privacy.secure_aggregation.server import participant_sets

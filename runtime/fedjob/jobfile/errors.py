@@ -11,7 +11,8 @@ from pydantic_core import ErrorDetails
 
 from fedjob.api.v1alpha1.fields import RULES_BROKEN, Broken
 from fedjob.api.v1alpha1.job import FederatedJob
-from fedjob.api.v1alpha1.workflows import types_where
+from fedjob.api.v1alpha1.workflows import CLASSES
+from fedjob.api.v1alpha1.workflows.custom import FileWorkflow
 from fedjob.base.text.sanitize import one_line
 from fedjob.jobfile.list_hints import advise_list
 from fedjob.jobfile.quoting import advise_quotes
@@ -217,7 +218,7 @@ def _foreign(location: FieldPath) -> str:
 
 def _is_option_of_user_code(location: FieldPath) -> bool:
     """Return whether a field is in the options of the user's own workflow. location: with the type."""
-    user_defined = types_where(lambda traits: traits.runs_user_code)
+    user_defined = [name for name, kind in CLASSES.items() if issubclass(kind, FileWorkflow)]
     return any(location[:-1] == (*WORKFLOW, name, "options") for name in user_defined)
 
 

@@ -39,7 +39,7 @@ from ..telemetry.site_record import SCRIPT_FOLDER
 from ..trust.audit import AUDIT_FOLDER
 from ..trust.security import certificates, spiffe
 from ..trust.security.certificates import Credentials
-from . import gpus, policies, site_folder, subreaper
+from . import gpus, policies, site_folder, subreaper, workflow_files
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port
 from .run import Run
@@ -178,7 +178,7 @@ def _tell_changes(run: Run) -> bool:
     for change in found:
         log.warning("changed since attempt %d: %s", run.attempt - 1, change.text)
     if attempts.read(run.folder / "state") is None:  # a run of an earlier release
-        code = site_folder.workflow_code(run.job.spec, run.source)
+        code = workflow_files.workflow_code(run.job.spec, run.source)
         attempts.write(run.folder / "state", attempts.Attempt(run.attempt - 1, before, code))
     return all(change.field in changes.NEW_DEFAULTS for change in found)
 
@@ -349,7 +349,8 @@ def _server_process(run: Run, scratch: Path) -> Process:
         run=run.folder,
         state=run.folder / "state",
         initial=_initial(run, scratch),
-        workflow_code=site_folder.workflow_code(run.job.spec, run.source),
+        workflow_code=workflow_files.workflow_code(run.job.spec, run.source),
+        workflow_siblings=workflow_files.read_siblings(run.job.spec, run.source),
         metrics=run.metrics.get(SERVER),
         slowdown=run.slowdown,
     )
@@ -383,7 +384,8 @@ def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], 
         sites=tuple(sorted(s.name for s in spec.sites)),
         evaluators=spec.evaluators,
         workflow=spec.workflow.model_dump(mode="json", by_alias=True),
-        workflow_code=site_folder.workflow_code(spec, run.source),
+        workflow_code=workflow_files.workflow_code(spec, run.source),
+        workflow_siblings=workflow_files.read_siblings(spec, run.source),
         **configuration.exchanged(spec.model.exchange, privacy),
         **protections(privacy, spec.workflow, len(spec.training_sites), site.examples),
         **policies.restrictions(run.job, site.name, run.policies.get(site.name)),

@@ -17,10 +17,7 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from ..api import JobSpec
 from ..api.limits import WORKING_BYTES, WORKING_FILES
-from ..api.v1alpha1.workflows.custom import file_of
-from ..errors import ConfigError
 from ..results.run_folder import RECORD
 from ..results.series_folder import is_series
 
@@ -168,17 +165,3 @@ def scripts_digest(source: Path, command: Iterable[str]) -> str:
             if path.is_file():
                 found.update(blake3(path.read_bytes()).digest())
     return found.hexdigest()
-
-
-def workflow_code(spec: JobSpec, source: Path) -> str:
-    """Return the text of a Custom workflow's file, else "". source: the job file's folder. Raises ConfigError."""
-    name = file_of(spec.workflow)
-    if not name:
-        return ""
-    files = spec.trainer.files
-    try:
-        return files[name] if files else (source / name).read_text(encoding="utf-8")
-    except KeyError:
-        raise ConfigError(f"spec.workflow.file: {name} is not in spec.trainer.files") from None
-    except (OSError, UnicodeDecodeError) as e:
-        raise ConfigError(f"spec.workflow.file: cannot read {name}: {e}") from e

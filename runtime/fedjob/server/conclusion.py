@@ -75,7 +75,7 @@ def _drive_to_result(run: JobRun) -> JobResult:
         raise
     except (Exception, SystemExit) as e:
         workflow = run.spec.workflow
-        if not workflow.traits.runs_user_code:
+        if not file_of(workflow):
             raise
         # Caught here, and not around the user's code, since its trees are computed when they are written.
         log.exception("the workflow raised an exception")

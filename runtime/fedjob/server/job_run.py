@@ -72,7 +72,9 @@ def _new_rankings(spec: JobSpec) -> list[Ranking]:
 
 def algorithm_of(config: ServerConfig) -> AnyAlgorithm:
     """Return the algorithm of the job's workflow. Raises JobFailed if it is the user's own, and invalid."""
-    algorithm = algorithm_for(config.job.spec.workflow.model_dump(), config.workflow_code)
+    spec = config.job.spec
+    files = (config.workflow_siblings or spec.trainer.files) if config.workflow_code else {}
+    algorithm = algorithm_for(spec.workflow.model_dump(), config.workflow_code, files.get)
     return protect_algorithm(algorithm, config)
 
 

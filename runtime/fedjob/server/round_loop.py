@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from functools import cache, partial
 
+from ..api.v1alpha1.workflows.custom import file_of
 from ..base.text.absences import grouped
 from ..base.text.formatting import plural
 from ..errors import FedJobError
@@ -83,7 +84,7 @@ class RoundLoop:
     def _watch_for_divergence(self, before: State, state: State) -> None:
         traits = self.plan.workflow.traits
         # The user's own workflow has the same check, which names the place in its file.
-        if traits.starts_from_model and not traits.runs_user_code:
+        if traits.starts_from_model and not file_of(self.plan.workflow):
             finite.watch(state.model, before.model)
 
     def _score_model(self, algorithm: AnyAlgorithm, before: State, kind: RoundKind) -> None:

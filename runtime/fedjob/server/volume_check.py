@@ -10,6 +10,7 @@ import math
 import numpy as np
 
 from ..api.config import ServerConfig
+from ..api.v1alpha1.workflows.custom import file_of
 from ..base.text.formatting import bytes_text
 from ..tensors.dtypes import ITEM_BYTES
 from ..tensors.precision import master_form
@@ -47,7 +48,7 @@ def check_offer(config: ServerConfig, job: Coordinator, algorithm: AnyAlgorithm,
         layout = Layout((TensorSpec("model", dtype, (size_bytes // ITEM_BYTES[dtype],), 0, size_bytes),))
         offered = LazyTree(layout, lambda _, start, stop: np.zeros(stop - start))
         model = master_form(offered, widens=spec.model.has_master_weights)
-        runs_user_code = spec.workflow.traits.runs_user_code  # an estimate should not run it
+        runs_user_code = file_of(spec.workflow)  # an estimate should not run it
         state = model.layout.size if runs_user_code else checkpoint.size_of(algorithm.start(model))
         needs.append(needed_bytes(spec, model, state) + _sites_bytes(config, model))
         deltas = max(deltas, delta_bytes(spec, model))

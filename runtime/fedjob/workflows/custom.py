@@ -10,19 +10,20 @@ import ast
 import hashlib
 import inspect
 import json
+import linecache
 import sys
 import traceback
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields, is_dataclass, replace
 from functools import cache, partial
-from types import CodeType, FrameType, ModuleType
+from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
-from ..api import Custom
 from ..api.endings import NEW_RUN
 from ..api.limits import SENTENCE
+from ..api.v1alpha1.workflows.custom import FileWorkflow
 from ..base.text.sanitize import one_line
 from ..errors import JobFailed
 from ..tensors.dtypes import FLOATS
@@ -31,12 +32,15 @@ from ..tensors.tree import LazyTree, Tree, with_layout
 from . import determinism, fedavg, finite
 from .evaluation import final_evaluation
 from .peers import ServerPeers, SitePeers, Train
+from .siblings import SIBLINGS, Siblings
 from .state_codec import NotStorable, Packer, Unpacker, as_lazy, rebuilt
-from .updates import ask_sample
+from .updates import ask_sample, task_kinds
 from .user_peers import UserPeers
 from .variables import ResumableCode, Variables
 
 REASON = "WorkflowFailed"
+_BYTE_ORDER_MARK = "\ufeff"
+_MOST_WARNINGS = 5
 _SIGNATURES = {
     "aggregate": ("model", "updates", "options"),
     "server": ("peers", "state", "workflow", "options"),
@@ -74,21 +78,34 @@ class Saved:
 
 
 class UserWorkflow:
-    """A user's file. code: its text. Raises JobFailed if the file or its options are invalid."""
+    """A user's file. code: its text. siblings: the files that it imports, by path.
+
+    Raises JobFailed if the file or its options are invalid.
+    """
 
     State = Saved
 
-    def __init__(self, workflow: Custom, code: str) -> None:
-        self._run = partial(_Execution, workflow, code)
+    def __init__(self, workflow: FileWorkflow, code: str, siblings: Mapping[str, str]) -> None:
+        code = code.removeprefix(_BYTE_ORDER_MARK)
+        siblings = {path: text.removeprefix(_BYTE_ORDER_MARK) for path, text in siblings.items()}
+        self._warnings = _find_warnings(workflow.file, code, tuple(siblings.items()))
+        self._run = partial(_Execution, workflow, code, siblings)
         self._first = self._run()
         self.TASK_KINDS = {**fedavg.TASK_KINDS, **self._first.parts.get("TASK_KINDS", {})}
+        if not workflow.traits.runs_user_code:
+            self.TASK_KINDS = task_kinds()
+            for name in sorted(self._first.parts.keys() & {"server", "client", "TASK_KINDS"}):
+                why = f"defines {name}, expected only aggregate and Options for {workflow.type}; use the type Custom"
+                raise _invalid(workflow.file, why)
 
     def start(self, model: Tree) -> Saved:
         """Return the state before the first round. Raises JobFailed."""
         return self._run().start(as_lazy(model))
 
-    def server(self, peers: ServerPeers, s: Saved, w: Custom) -> Iterator[Saved]:
+    def server(self, peers: ServerPeers, s: Saved, w: FileWorkflow) -> Iterator[Saved]:
         """Yield the state after each round, and after the final evaluation if any. Raises JobFailed."""
+        for warning in self._warnings[:_MOST_WARNINGS]:
+            peers.warn(determinism.REASON, warning)
         if s.round < w.rounds:
             s = yield from self._run().rounds(peers, s, w)  # from the checkpoint alone, as after a restart
         yield from final_evaluation(peers, s, w.rounds, w.options)
@@ -102,17 +119,42 @@ class UserWorkflow:
 class _Execution:
     """The file as a new module, with its own globals and options."""
 
-    def __init__(self, workflow: Custom, code: str) -> None:
+    def __init__(self, workflow: FileWorkflow, code: str, siblings: Mapping[str, str]) -> None:
         self._file = workflow.file
+        self._sources = siblings
         resumable = _compiled(workflow.file, code)
-        self.parts = _parts(workflow.file, code, resumable.compiled)
+        digest = hashlib.sha256("\0".join((code, *siblings.values())).encode()).hexdigest()
+        module = ModuleType(f"custom_{digest}")
+        self._siblings = Siblings(module, workflow.file, siblings)
+        self.parts = _parts(workflow.file, module, resumable.compiled)
         self.options = _options(self.parts.get("Options", _NoOptions), workflow)
         self._state = self.parts.get("State", fedavg.State)
         self._variables = Variables(resumable, self.parts, self.options)
-        self._inputs: dict[str, Any] = {"code": hashlib.sha256(code.encode()).hexdigest()}
+        self._watch_modules()
+        self._inputs: dict[str, Any] = {"code": digest}
         self._inputs |= {f"options.{name}": repr(value) for name, value in self._given_options(workflow).items()}
 
-    def _given_options(self, workflow: Custom) -> dict[str, Any]:
+    def _watch_modules(self) -> None:
+        """Keep the globals of the job's other files, and of an installed module that defines the algorithm."""
+        for name, module in self._siblings.modules.items():
+            self._variables.watch(name, module)
+        self._siblings.on_import = self._variables.watch
+        algorithm = self.parts.get("server") or self.parts["aggregate"]
+        home = inspect.getmodule(getattr(algorithm, "func", algorithm))
+        if home is not None and not home.__name__.startswith("fedjob."):
+            self._variables.watch(home.__name__, home)
+
+    def _find_server(self) -> Any:
+        """Return the generator of the rounds. One from another file becomes resumable, as those of this file are."""
+        server = self.parts.get("server", self._aggregating)
+        is_foreign = isinstance(server, FunctionType) and server.__globals__ is not self.parts
+        if not is_foreign or server.__module__.startswith("fedjob."):
+            return server
+        file = server.__code__.co_filename
+        source = self._sources.get(file) or "".join(linecache.getlines(file, server.__globals__))
+        return self._variables.adopt(server, source)
+
+    def _given_options(self, workflow: FileWorkflow) -> dict[str, Any]:
         names = {field.alias or name: name for name, field in type(self.options).model_fields.items()}
         return {names.get(key, key): value for key, value in workflow.custom_options.items()}
 
@@ -123,21 +165,24 @@ class _Execution:
         finite.watch(state.model, model)
         return self._saved(state, None)
 
-    def rounds(self, server: ServerPeers, saved: Saved, w: Custom) -> Generator[Saved, None, Saved]:
+    def rounds(self, server: ServerPeers, saved: Saved, w: FileWorkflow) -> Generator[Saved, None, Saved]:
         peers = UserPeers(server)
         self._inputs |= {"peers": list(peers.clients), "rounds": w.rounds}
         self._variables.given = (peers, w, self.options)
         state = self._restored(saved, server)
-        states = self.parts.get("server", self._aggregating)(peers, state, w, self.options)
+        states = self._find_server()(peers, state, w, self.options)
         before = state.model
         del state
         for done in range(saved.round + 1, w.rounds + 1):
             peers.begin_round(before)
             state = next(states, None)
             frame = self._variables.frame(states) if "server" in self.parts else None
-            place = f"{self._file}:{frame.f_lineno}" if frame else self._place("aggregate", "server")
+            place = f"{frame.f_code.co_filename}:{frame.f_lineno}" if frame else self._place("aggregate", "server")
             if not isinstance(state, self._state) or state.round != done:
                 raise _invalid(place, f"server did not yield a State with round={done}, expected one after each round")
+            if function := self._variables.find_foreign_loop(states):
+                fix = "import the function with the loop of rounds under the name server, or move the loop to this file"
+                raise _invalid(self._file, f"a restart would lose the variables of {function}(); {fix}")
             before = _checked(state.model, before, peers.layouts, place)
             object.__setattr__(state, "model", before)
             saved = self._saved(state, frame, place)
@@ -149,7 +194,7 @@ class _Execution:
             peers.report_unused(self._file)  # only now, as trees are read when they are written
         return saved
 
-    def _aggregating(self, peers: ServerPeers, s: Any, w: Custom, options: BaseModel) -> Iterator[Any]:
+    def _aggregating(self, peers: ServerPeers, s: Any, w: FileWorkflow, options: BaseModel) -> Iterator[Any]:
         """Run FedAvg with the user's function in place of the mean."""
         for t in range(s.round, w.rounds):
             updates = ask_sample(peers, w, Train(round=t, params=s.model))
@@ -175,6 +220,8 @@ class _Execution:
         lost = [*unstorable.values(), *(f"{name} changes between rounds, outside State" for name in stuck)]
         variables = [[name, packer.pack(value, name)] for name, value in kept.items() if name not in unstorable]
         values = {"state": packed, "variables": variables, "position": position, "lost": lost, "inputs": self._inputs}
+        if self._siblings.modules:
+            values["modules"] = list(self._siblings.modules)
         trees = tuple(packer.trees[hasattr(state.model, "layout") :])
         return Saved(round=state.round, model=state.model, fedjob_trees=trees, fedjob_values=values)
 
@@ -182,6 +229,7 @@ class _Execution:
         values, has_tree = saved.fedjob_values or {}, hasattr(saved.model, "layout")
         if lost := values.get("lost"):
             raise JobFailed(REASON, f"{self._file}: cannot resume: {lost[0]}; keep its value in State, and {NEW_RUN}")
+        self._siblings.import_again(values.get("modules", ()))
         unpacker = Unpacker(self.parts, [saved.model, *saved.fedjob_trees] if has_tree else saved.fedjob_trees)
         try:
             model = unpacker.unpack(["tree", 0] if has_tree else Packer({}).pack(saved.model, "model"))
@@ -226,14 +274,27 @@ def _checked(model: Any, before: Any, returned: Sequence[Layout], place: str) ->
 
 
 def located(error: BaseException, file: str) -> str:
-    """Return an exception in one line, after the last line of the user's file that it passed."""
-    lines = [line for frame, line in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename == file]
-    place = f"{file}:{lines[-1]}" if lines else file
-    return one_line(f"{place}: {type(error).__name__}: {error}", SENTENCE.value)
+    """Return an exception in one line, after the last line of the user's files that it passed."""
+    place = file
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if frame.f_code.co_filename == file or SIBLINGS in frame.f_globals:
+            place = f"{frame.f_code.co_filename}:{line}"
+    text = f"{place}: {type(error).__name__}: {error}"
+    if isinstance(error, ModuleNotFoundError):
+        text += "; add that file to the job, or install the package (on a cluster, in the hub's serverImage)"
+    return one_line(text, SENTENCE.value)
 
 
 def _invalid(place: str, why: str) -> JobFailed:
     return JobFailed(REASON, f"{place}: {why}")
+
+
+@cache
+def _find_warnings(file: str, code: str, siblings: tuple[tuple[str, str], ...]) -> list[str]:
+    try:
+        return determinism.find_warnings(file, code, dict(siblings))
+    except SyntaxError as e:
+        raise _invalid(f"{e.filename or file}:{e.lineno}", f"SyntaxError: {e.msg}") from e
 
 
 @cache
@@ -244,14 +305,11 @@ def _compiled(file: str, code: str) -> ResumableCode:
         compile(tree, file, "exec", dont_inherit=True)
     except SyntaxError as e:
         raise _invalid(f"{file}:{e.lineno}", f"SyntaxError: {e.msg}") from e
-    for line, why in determinism.objections(tree):
-        raise _invalid(f"{file}:{line}", why)
     return ResumableCode(tree, file)
 
 
-def _parts(file: str, code: str, compiled: CodeType) -> dict[str, Any]:
+def _parts(file: str, module: ModuleType, compiled: CodeType) -> dict[str, Any]:
     """Run the file; return what it defines."""
-    module = ModuleType(f"custom_{hashlib.sha256(code.encode()).hexdigest()}")
     sys.modules[module.__name__] = module  # where dataclasses and pydantic look up annotations
     try:
         exec(compiled, vars(module))
@@ -285,7 +343,7 @@ def _misfits(parts: Mapping[str, Any]) -> Iterator[str]:
         yield "expected TASK_KINDS to be a result of fedjob.model.task_kinds.table"
 
 
-def _options(kind: type[BaseModel], workflow: Custom) -> BaseModel:
+def _options(kind: type[BaseModel], workflow: FileWorkflow) -> BaseModel:
     try:
         return kind.model_validate_json(json.dumps(workflow.custom_options), extra="forbid")
     except ValidationError as e:

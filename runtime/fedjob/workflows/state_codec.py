@@ -15,12 +15,15 @@ from dataclasses import MISSING, fields, is_dataclass
 from enum import Enum
 from fractions import Fraction
 from functools import partial, reduce
+from types import BuiltinFunctionType
 from typing import Any
 
 import numpy as np
 from pydantic import BaseModel
 
+from ..base.deprecated import find_moved
 from ..tensors.tree import LazyTree, Tree, in_memory
+from .siblings import SIBLINGS
 
 _INLINE_BYTES = 1 << 16  # a larger array gets a file
 _DEPTH = 100
@@ -115,7 +118,7 @@ class Packer:
         if isinstance(value, tuple) and hasattr(type(value), "_fields"):
             return ["namedtuple", class_name, _pack_items(value, pack_part)]
         module, _ = class_name
-        attributes = _attributes(value, own=not module)
+        attributes = _attributes(value, own=not module or module.startswith("./"))
         if attributes is None:
             return None
         return ["object", class_name, [[key, pack_part(each, f".{key}")] for key, each in attributes.items()]]
@@ -129,7 +132,7 @@ class Packer:
     def _name(self, thing: Any) -> list[str] | None:
         """Return the module ("": the user's file) and the name by which a class or a function is found again."""
         path = getattr(thing, "__qualname__", "")
-        for module in ("", getattr(thing, "__module__", None) or ""):
+        for module in ("", getattr(thing, "__module__", None) or "", *self._names.get(SIBLINGS, ())):
             if _lookup(self._names, module, path) is thing:
                 return [module, path]
         return next(
@@ -150,22 +153,29 @@ def _pack_pairs(values: Mapping[Any, Any], pack_part: _PackPart) -> list[Any]:
 
 
 def _attributes(value: Any, *, own: bool) -> dict[str, Any] | None:
-    """Return all that an object consists of; None if that is unknown. own: its class is in the user's file."""
+    """Return all that an object consists of; None if that is unknown. own: the user's files name its class."""
     if isinstance(value, BaseModel):
         return dict(value)
     if is_dataclass(value):
         return {f.name: getattr(value, f.name) for f in fields(value)} | getattr(value, "__dict__", {})
-    plain = all(
-        base.__module__ == type(value).__module__ and "__slots__" not in vars(base) for base in type(value).__mro__[:-1]
-    )
+    bases = type(value).__mro__[:-1]
+    is_compiled = any(isinstance(vars(base).get("__new__"), BuiltinFunctionType) for base in bases)
+    if is_compiled or not hasattr(value, "__dict__"):  # its attributes are not all of its state
+        return None
+    plain = all(base.__module__ == type(value).__module__ and "__slots__" not in vars(base) for base in bases)
     return dict(vars(value)) if own and plain and not type(value).__module__.startswith(_LIBRARIES) else None
 
 
 def _lookup(names: Mapping[str, Any], module: str, path: str) -> Any:
-    if module and (module.partition(".")[0] not in _LIBRARIES or module not in sys.modules):
-        return None
+    if module in names.get(SIBLINGS, ()):
+        names = vars(names[SIBLINGS][module])
+    elif module:
+        module = find_moved(module)
+        if module.partition(".")[0] not in _LIBRARIES or module not in sys.modules:
+            return None
+        names = vars(sys.modules[module])
     first, *rest = path.split(".")
-    start = (vars(sys.modules[module]) if module else names).get(first)
+    start = names.get(first)
     return reduce(lambda owner, name: getattr(owner, name, None), rest, start)
 
 

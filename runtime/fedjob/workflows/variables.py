@@ -16,19 +16,19 @@ This exists for workflows that rely on it. Do not extend it: what it cannot rest
 from __future__ import annotations
 
 import ast
-import hashlib
 import inspect
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
-from types import FrameType, FunctionType, MethodType, ModuleType
+from types import CodeType, FrameType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-import numpy as np
 from pydantic import BaseModel
 
 from ..api.endings import NEW_RUN
+from .fingerprints import take_fingerprint
 from .round_loops import AT, ENTER, instrument
 from .state_codec import NotStorable, Packer
 
@@ -36,32 +36,7 @@ __all__ = ["ResumableCode", "Variables"]
 
 Place = tuple[str, Any, Callable[[Any], None]]
 """A name, its value, and what sets it."""
-
-
-class _Fingerprint(Packer):
-    """Packs any value, only to see whether it changes."""
-
-    def _packed(self, value: Any, place: str, part: Callable[..., Any]) -> list[Any]:
-        if isinstance(value, Iterator):
-            return [object()]  # it may have advanced
-        with suppress(NotStorable):
-            if (packed := super()._packed(value, place, part))[0] != "tree":
-                return packed
-        return [_Identity(value)]
-
-    def _data(self, array: Any) -> str:
-        return hashlib.sha256(np.asarray(array).tobytes()).hexdigest()
-
-
-class _Identity:
-    def __init__(self, value: Any) -> None:
-        self.value = value
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Identity) and other.value is self.value
-
-    def __hash__(self) -> int:
-        return id(self.value)
+_GLOBAL = re.compile(r"(?P<module>.*)globals\(\)\['(?P<name>\w+)'\]")
 
 
 class ResumableCode:
@@ -77,7 +52,9 @@ class Variables:
 
     def __init__(self, code: ResumableCode, names: dict[str, Any], options: BaseModel) -> None:
         self._loops = code.loops
+        self._file = code.compiled.co_filename
         self._names = names
+        self._modules = {"": names}  # their globals, by the prefix of their variables' names
         self._options = options
         self._first = {name: self._print(value) for name, value, _ in self._places()}
         self._entered: dict[int, dict[str, Any]] = {}
@@ -85,6 +62,41 @@ class Variables:
         self._position: Sequence[int | None] = (None, None)
         self.given: Collection[Any] = ()  # the arguments of `server` that each process has anew
         names[ENTER] = self._enter
+
+    def watch(self, name: str, module: ModuleType) -> None:
+        """Also keep the globals of another module, from their present values on."""
+        if not self._is_watched(vars(module)):
+            prefix = f"{name.removeprefix('./')}: "
+            self._modules[prefix] = vars(module)
+            self._first |= {place: self._print(value) for place, value, _ in self._list_globals(prefix)}
+
+    def _is_watched(self, names: dict[str, Any]) -> bool:
+        return any(names is each for each in self._modules.values())
+
+    def adopt(self, server: FunctionType, source: str) -> FunctionType:
+        """Return a resumable copy of a `server` that another file defines at its top level. source: of that file."""
+        code = server.__code__
+        for node in ast.parse(source).body:
+            if isinstance(node, ast.FunctionDef) and (node.name, node.lineno) == (code.co_name, code.co_firstlineno):
+                node.name = "server"
+                resumable = ResumableCode(ast.Module([node], []), code.co_filename)
+                self._loops = resumable.loops
+                self._file = code.co_filename
+                server.__globals__[ENTER] = self._enter
+                *_, body = (each for each in resumable.compiled.co_consts if isinstance(each, CodeType))
+                copy = FunctionType(body, server.__globals__, "server", server.__defaults__)
+                copy.__kwdefaults__ = server.__kwdefaults__
+                return copy
+        return server
+
+    def find_foreign_loop(self, generator: Any) -> str:
+        """Return the name of the function that has yielded, if its variables are out of reach; else ""."""
+        while getattr(generator.gi_yieldfrom, "gi_frame", None):
+            generator = generator.gi_yieldfrom
+        frame = generator.gi_frame
+        is_own = frame.f_globals is self._names and frame.f_code.co_filename == self._file
+        is_built_in = frame.f_globals["__name__"].startswith("fedjob.")  # all of its state is in State
+        return "" if is_own or is_built_in or self._number(frame) is not None else str(frame.f_code.co_qualname)
 
     def frame(self, generator: Any) -> FrameType | None:
         """Return the frame of `server`, or of the generator to which it has left its loop of rounds."""
@@ -100,7 +112,9 @@ class Variables:
         return frame
 
     def _number(self, frame: FrameType | None) -> int | None:
-        return next((k for k, loop in enumerate(self._loops) if frame and frame.f_lineno in loop.lines), None)
+        if frame is None or frame.f_code.co_filename != self._file:
+            return None
+        return next((k for k, loop in enumerate(self._loops) if frame.f_lineno in loop.lines), None)
 
     def changed(self, frame: FrameType | None) -> tuple[dict[str, Any], list[int | None], list[str]]:
         """Return the values to keep, the numbers of the loop and of its yield, and the names that cannot be put back.
@@ -141,6 +155,9 @@ class Variables:
         restored = [name for name in values if name in setters and name not in changes]
         for name in restored:
             setters[name](values[name])
+        for name in values.keys() - setters.keys():  # a `global` statement has created it in a round
+            if (found := _GLOBAL.fullmatch(name)) and found["module"] in self._modules:
+                self._modules[found["module"]].setdefault(found["name"], values[name])
         number, self._position = position[0], position
         carried = self._loops[number].carried if number is not None and number < len(self._loops) else {}
         anew = {name for name, sources in carried.items() if "state" in sources and not sources.isdisjoint(changes)}
@@ -163,23 +180,31 @@ class Variables:
         return {**due, AT: at}
 
     def _print(self, value: Any) -> Any:
-        try:
-            return _Fingerprint(self._names).pack(value, "")
-        except NotStorable:  # it contains itself
-            return _Identity(value)
+        return take_fingerprint(value, self._names)
 
     def _places(self) -> Iterator[Place]:
         for name, value in {**vars(self._options), **(self._options.__pydantic_private__ or {})}.items():
             held = vars(self._options) if name in vars(self._options) else self._options.__pydantic_private__ or {}
             yield f"options.{name}", value, partial(held.__setitem__, name)
-        for name, value in list(self._names.items()):
-            if not name.startswith("__"):
-                yield from self._within(name, value, f"globals()[{name!r}]", partial(self._names.__setitem__, name))
+        for prefix in list(self._modules):
+            yield from self._list_globals(prefix)
 
-    def _within(self, name: str, value: Any, place: str, setter: Callable[[Any], None]) -> Iterator[Place]:
+    def _list_globals(self, prefix: str) -> Iterator[Place]:
+        names = self._modules[prefix]
+        for name, value in list(names.items()):
+            if not name.startswith("__"):
+                for place, held, setter in self._within(
+                    names, name, value, f"globals()[{name!r}]", partial(names.__setitem__, name)
+                ):
+                    yield prefix + place, held, setter
+
+    def _within(
+        self, names: dict[str, Any], name: str, value: Any, place: str, setter: Callable[[Any], None]
+    ) -> Iterator[Place]:
         value = getattr(value, "__func__", value) if isinstance(value, staticmethod | classmethod) else value
         if isinstance(value, FunctionType):
-            if value.__globals__ is self._names:
+            is_closure = "<locals>" in value.__qualname__ and not str(value.__module__).startswith("fedjob.")
+            if value.__globals__ is names or is_closure:
                 for part in ("__defaults__", "__kwdefaults__", "__dict__"):
                     yield f"{name}.{part}", getattr(value, part), partial(setattr, value, part)
                 for free, cell in zip(value.__code__.co_freevars, value.__closure__ or (), strict=True):
@@ -189,12 +214,14 @@ class Variables:
             yield f"{name}.__self__", held, held.update
         elif isinstance(value, type):
             if (
-                value.__module__ == self._names["__name__"]
+                value.__module__ == names["__name__"]
                 and value.__qualname__ == name
                 and not issubclass(value, BaseModel | Enum)
             ):
                 for key, each in list(vars(value).items()):
                     if not key.startswith("__") and not inspect.isdatadescriptor(each):
-                        yield from self._within(f"{name}.{key}", each, f"{name}.{key}", partial(setattr, value, key))
+                        yield from self._within(
+                            names, f"{name}.{key}", each, f"{name}.{key}", partial(setattr, value, key)
+                        )
         elif not isinstance(value, ModuleType):
             yield place, value, setter

@@ -133,13 +133,7 @@ MISTAKES = [
     (SERVER + "yield from ()", NO_STATE),
     (SERVER + "yield s", NO_STATE),
     ("def aggregate(m, u, o): return {}", ":1: the new model is a dict, expected a Tree, as mean and combine return"),
-    ("import math\ndef f():\n import time\nimport os", ":3: imports time, expected only __future__, bisect, "),
-    ("from os import path", ":1: imports os.path, "),
-    ("from .numpy import x", ":1: imports .numpy.x, "),
-    ("def f():\n global x", ":2: sets a global variable, which a restart loses; keep the value in State"),
-    *[(f"{name}('a')", f":1: calls {name}(), ") for name in ("__import__", "eval", "exec", "hash", "id", "input", "open")],
-    ("import numpy as np\nnp.random.rand(1)", ":2: calls numpy.random.rand(), "),
-    ("from numpy.random import default_rng as r\nr().random()", ":2: calls numpy.random.default_rng(), "),
+    ("\nimport absent", ":2: ModuleNotFoundError: No module named 'absent'; add that file to the job, or install"),
     ("import pydantic\nclass Options(pydantic.BaseModel):\n def model_post_init(s, _): 1 / 0" + MEAN, ":3: Zero"),
 ]  # fmt: skip
 

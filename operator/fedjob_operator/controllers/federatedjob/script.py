@@ -13,7 +13,8 @@ from pathlib import PurePosixPath
 from posixpath import normpath
 from typing import Final
 
-from fedjob.api import Custom, JobSpec, Trainer
+from fedjob.api import JobSpec, Trainer
+from fedjob.api.v1alpha1.workflows.custom import FileWorkflow
 from fedjob.base.text.formatting import names_text
 
 from ... import names
@@ -42,7 +43,7 @@ def missing(trainer: Trainer, runtime_image: str) -> State | None:
 
 def missing_workflow(spec: JobSpec) -> State | None:
     """Return the condition for a Custom workflow without its file, else None. The server's image cannot have it."""
-    if not isinstance(spec.workflow, Custom) or spec.workflow.file in spec.trainer.files:
+    if not isinstance(spec.workflow, FileWorkflow) or spec.workflow.file in spec.trainer.files:
         return None
     return State(FALSE, "CodeMissing", f"spec.workflow.file: {spec.workflow.file} is not in spec.trainer.files")
 

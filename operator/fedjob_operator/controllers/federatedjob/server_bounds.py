@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from fedjob.api import JobSpec
 from fedjob.api.globs import fits_path
 from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.workflows.custom import file_of
 from fedjob.trust.policy.allow_list import covers, image_fits, taint
 
 from ...bounds import ServerBounds
@@ -27,7 +28,7 @@ def objections(spec: JobSpec, bounds: ServerBounds, runtime_image: str) -> Itera
         if not any(fits_path(pattern, key) for pattern in bounds.service_annotations):
             yield _unlisted("exposure.annotations", key, bounds.service_annotations, "serviceAnnotations")
     yield from _first_model(spec, bounds, runtime_image)
-    if spec.workflow.traits.runs_user_code and bounds.custom_workflow == "Deny":
+    if file_of(spec.workflow) and bounds.custom_workflow == "Deny":
         yield "spec.workflow.file runs in the server: denied by server.allowed.customWorkflow of the hub's chart"
 
 

@@ -178,7 +178,7 @@ class Traits:
 
     @property
     def runs_user_code(self) -> bool:
-        """Whether the algorithm is the user's own file."""
+        """Whether the sites run the user's own workflow file. `file_of` tells whether the server runs one."""
         return self.sites_send is Sends.USER_DEFINED
 
     @property

@@ -130,11 +130,16 @@ def _tell_usage(
     output: Output,
 ) -> None:
     """Print how to run a pushed image. files: those in it. options: of this command, which `submit` needs too."""
+    from ...local.workflow_files import read_siblings
     from . import usage
 
+    try:
+        siblings = list(read_siblings(job.spec, path.parent))
+    except FedJobError:  # `submit` names the missing file
+        siblings = []
     trainer = usage.trainer_fields(job, image, files)
     rule = usage.rule(job, trainer, namespace)
-    submit = [*program().split(), "submit", str(path), *options, *usage.submit_options(job, trainer)]
+    submit = [*program().split(), "submit", str(path), *options, *usage.submit_options(job, trainer, siblings)]
     if output == "json":
         result = {"image": image, "digest": image.partition("@")[2], "trainer": trainer, "rule": rule, "submit": submit}
         emit(json.dumps(result, indent=2) + "\n")

@@ -49,13 +49,16 @@ def rule(job: FederatedJob, trainer: dict[str, Any], namespace: str) -> dict[str
     }
 
 
-def submit_options(job: FederatedJob, trainer: dict[str, Any]) -> list[str]:
-    """Return the options with which `submit` runs the unchanged job file with the image."""
+def submit_options(job: FederatedJob, trainer: dict[str, Any], siblings: Sequence[str] = ()) -> list[str]:
+    """Return the options with which `submit` runs the unchanged job file with the image.
+
+    siblings: the files that a custom workflow imports, which its server needs too.
+    """
     values = {name: value if isinstance(value, str) else json.dumps(value) for name, value in trainer.items()}
     options = [word for name, value in values.items() for word in ("--set", f"trainer.{name}={value}")]
     workflow_file = file_of(job.spec.workflow)
     if workflow_file and workflow_file not in job.spec.trainer.files:
-        return [*options, "--files", workflow_file]
+        return [*options, *(word for file in (workflow_file, *siblings) for word in ("--files", file))]
     return options
 
 
@@ -70,7 +73,7 @@ def text(path: str, trainer: dict[str, Any], policy_rule: dict[str, Any], submit
 
 
 def _has_inline_code(job: FederatedJob) -> bool:
-    return bool(job.spec.trainer.files) or job.spec.workflow.traits.runs_user_code
+    return bool(job.spec.trainer.files or file_of(job.spec.workflow))
 
 
 class _Dumper(yaml.SafeDumper):

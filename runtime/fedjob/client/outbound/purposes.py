@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import StrEnum
 
-from ...algorithms import WORKFLOWS
+from ...algorithms import WORKFLOWS, name_at_sites
 from ...api.v1alpha1.workflows import traits_of
 from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE, TRAIN, TaskKind
 from ...privacy.secure_aggregation.tasks import MASK, OPEN, SCORES
@@ -66,7 +66,7 @@ def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
     """Return the kinds of tasks that a site answers in a workflow of this type; for Custom, those of the script."""
     if traits_of(workflow).runs_user_code:
         return FOR_SCRIPTS | dict(fedavg.TASK_KINDS)
-    kinds = WORKFLOWS[workflow].task_kinds
+    kinds = WORKFLOWS[name_at_sites(workflow)].task_kinds
     if traits_of(workflow).masks_own_sums:
         return kinds
     kinds = masked_kinds(kinds) if masks else kinds

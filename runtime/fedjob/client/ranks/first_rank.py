@@ -7,12 +7,15 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from typing_extensions import override
 
-from ...algorithms import algorithm_for
+from ...algorithms import algorithm_for, name_at_sites
 from ...api.config import SiteConfig
+from ...base.environment import CODE_FOLDER
+from ...base.sibling_files import read_from
 from ...errors import FedJobError
 from ...model import FLModel
 from ...model.receipt import Receipt
@@ -73,7 +76,10 @@ class FirstRank(Rank):
 
     def _start_workflow(self) -> None:
         self._has_started = True
-        algorithm = algorithm_for(self._config.workflow, self._config.workflow_code)
+        config = self._config
+        workflow = {**config.workflow, "type": name_at_sites(config.workflow["type"])}
+        read = config.workflow_siblings.get if config.workflow_siblings else read_from(Path(CODE_FOLDER))
+        algorithm = algorithm_for(workflow, config.workflow_code, read)
         self._kinds = for_script(algorithm.task_kinds)
         for layer in self._layers:
             layer.start_workflow(algorithm)

@@ -101,7 +101,11 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
         _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
-    write(config.state, Attempt(config.attempt, config.job, config.workflow_code, began_again, scripts, earlier))
+    write(config.state, Attempt(config.attempt, config.job, _join_workflow_code(config), began_again, scripts, earlier))
+
+
+def _join_workflow_code(config: ServerConfig) -> str:
+    return "\n".join((config.workflow_code, *config.workflow_siblings.values()))
 
 
 def earlier_privacy(config: ServerConfig) -> attempt_settings.Settings:
@@ -152,7 +156,7 @@ def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
     with contextlib.suppress(ValueError):  # the server reports a damaged history
         completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
     found = changes(last.job, config.job, completed)
-    if last.workflow_code != config.workflow_code or (scripts and last.scripts not in ("", scripts)):
+    if last.workflow_code != _join_workflow_code(config) or (scripts and last.scripts not in ("", scripts)):
         found.append(Change("scripts", "former", "edited", "an unfinished round starts again", repeats="OpenRound"))
     if refused := [change.text for change in found if change.refused]:
         raise JobFailed("ChangeRefused", "; ".join(refused))

@@ -13,7 +13,7 @@ from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
-from fedjob.api.v1alpha1.workflows.custom import code_in
+from fedjob.api.v1alpha1.workflows.custom import code_in, file_of
 from fedjob.base.environment import FIXED_HASH_SEED
 from fedjob.trust.security.tls import SERVER_ENVIRONMENT
 
@@ -300,7 +300,7 @@ def main_container(of: ServerContext) -> dict[str, Any]:
         **container(names.SERVER, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment(
             {**SERVER_ENVIRONMENT, **MALLOC_ENVIRONMENT, "GRPC_TRACE": "handshaker", "PYTHONUNBUFFERED": "1"}
-            | dict(FIXED_HASH_SEED if of.job.spec.workflow.traits.runs_user_code else {})
+            | dict(FIXED_HASH_SEED if file_of(of.job.spec.workflow) else {})
             | base_variables(of.job.spec.server.resources.limits)
             | ({} if of.completed_rounds is None else {COMPLETED_ROUNDS_VARIABLE: str(of.completed_rounds)})
         ),

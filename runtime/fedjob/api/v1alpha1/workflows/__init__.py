@@ -15,7 +15,7 @@ from .alone import Alone
 from .boosted_trees import BoostedTrees
 from .centered_clipping import CenteredClipping
 from .cross_site import CrossSiteEvaluation, PeerCrossSiteEvaluation
-from .custom import Custom
+from .custom import Custom, CustomAggregator
 from .cyclic import Cyclic, PeerCyclic
 from .ditto import Ditto
 from .fedavg import FedAvg
@@ -64,7 +64,8 @@ AnyWorkflow = Annotated[
     | Statistics
     | BoostedTrees
     | Regression
-    | Custom,
+    | Custom
+    | CustomAggregator,
     BY_TYPE,
 ]  # fmt: skip
 

@@ -20,22 +20,9 @@ FreeForm = Annotated[
 ]
 
 
-class Custom(Workflow):
-    """A workflow or an aggregator of your own, in a Python file."""
+class FileWorkflow(Workflow):
+    """A workflow whose server runs a Python file of the job."""
 
-    traits = Traits(
-        model=Model.AT_SERVER,
-        schedule=Schedule.SYNCHRONOUS,
-        sites_send=Sends.USER_DEFINED,
-        aggregation=Aggregation.OTHER,
-        step=Step.COMPUTED,
-        correction=Correction.NONE,
-        accepts_new_tensors=False,
-        reveals_one_site="can send anything to other sites",
-        encrypted_variant=None,
-    )
-
-    type: Literal["Custom"] = Field(default="Custom", description="Algorithm of the workflow.")
     file: FileName = Field(description="Python file of the workflow, among the files of the trainer.")
     options: Options = Field(default_factory=Options, description="Options of the workflow.")
     # Apart from `options`, where the API server knows one type for each name, that of the built-in workflows.
@@ -51,11 +38,47 @@ class Custom(Workflow):
             yield Broken(("customOptions",), f"{size} bytes", f"at most {MAX_OPTIONS_BYTES} bytes as JSON")
 
 
+class Custom(FileWorkflow):
+    """A workflow or an aggregator of your own, in a Python file."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.USER_DEFINED,
+        aggregation=Aggregation.OTHER,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site="can send anything to other sites",
+        encrypted_variant=None,
+    )
+
+    type: Literal["Custom"] = Field(default="Custom", description="Algorithm of the workflow.")
+
+
+class CustomAggregator(FileWorkflow):
+    """An aggregation rule of your own, in a Python file that runs only at the server."""
+
+    traits = Traits(
+        model=Model.AT_SERVER,
+        schedule=Schedule.SYNCHRONOUS,
+        sites_send=Sends.UPDATE,
+        aggregation=Aggregation.OTHER,
+        step=Step.COMPUTED,
+        correction=Correction.NONE,
+        accepts_new_tensors=False,
+        reveals_one_site="can return one site's values",
+        encrypted_variant=None,
+    )
+
+    type: Literal["CustomAggregator"] = Field(default="CustomAggregator", description="Algorithm of the workflow.")
+
+
 def file_of(workflow: Workflow) -> str:
-    """Return the name of a Custom workflow's file; "" for a built-in workflow."""
-    return workflow.file if isinstance(workflow, Custom) else ""
+    """Return the name of a custom workflow's file; "" for a built-in workflow."""
+    return workflow.file if isinstance(workflow, FileWorkflow) else ""
 
 
 def code_in(files: Mapping[str, str], workflow: Workflow) -> str:
-    """Return the text of a Custom workflow's file among a trainer's files; "" if there is none."""
-    return files.get(workflow.file, "") if isinstance(workflow, Custom) else ""
+    """Return the text of a custom workflow's file among a trainer's files; "" if there is none."""
+    return files.get(workflow.file, "") if isinstance(workflow, FileWorkflow) else ""
