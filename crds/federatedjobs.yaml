@@ -1819,12 +1819,10 @@ spec:
                   - type
                   properties:
                     type:
-                      description: Kind of tracker. WandB is Weights & Biases.
+                      description: 'MLflow, TensorBoard, WandB (Weights & Biases), or the name of an installed plugin. Allowed: MLflow, TensorBoard,
+                        WandB, or a plugin''s name of up to 32 letters, digits and ''-''.'
                       type: string
-                      enum:
-                      - MLflow
-                      - TensorBoard
-                      - WandB
+                      pattern: ^[A-Za-z]([-A-Za-z0-9]{0,30}[A-Za-z0-9])?$
                     project:
                       description: 'MLflow experiment or W&B project. TensorBoard has none. Only MLflow takes a path, which Databricks requires.
                         Default: the job''s name. Allowed: letters, digits, ''-'', ''_'', ''.'' and spaces, starting and ending with a letter

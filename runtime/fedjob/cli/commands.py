@@ -15,6 +15,7 @@ from typer.core import TyperCommand, TyperGroup
 
 from .. import FedJobError, __version__
 from ..api import FederatedJob
+from ..api.v1alpha1.tracking import BUILT_IN_TRACKERS
 from ..base.terminal import emit, say, say_error
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from ..jobfile.load import text_of
@@ -324,6 +325,7 @@ def validate(job: OptionalJobFile = None) -> None:
             say_error(f"warning: {warning}")
     except FedJobError as e:
         _refuse(str(e))
+    _note_missing_trackers(parsed)
     _note_unused(parsed)
     if parsed.spec.privacy.masks:
         from ..privacy.secure_aggregation.server import participant_sets
@@ -332,6 +334,18 @@ def validate(job: OptionalJobFile = None) -> None:
             say_error(f"warning: {participant_sets.REASON}: {risk}")
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")
     say(f"{job}: {parsed.metadata.name}: {sites}, {rounds}, {verdict}")
+
+
+def _note_missing_trackers(job: FederatedJob) -> None:
+    """Warn of plugins that are not installed here. On a cluster, the hub may have them."""
+    for position, tracker in enumerate(job.spec.trackers):
+        if tracker.type not in BUILT_IN_TRACKERS:
+            from ..results.trackers.entry_points import find_plugin
+
+            try:
+                find_plugin(tracker.type)
+            except FedJobError as e:
+                say_error(f"warning: spec.tracking[{position}].type: {e}")
 
 
 def _note_unused(job: FederatedJob) -> None:

@@ -33,7 +33,7 @@ EXIT_CODES = (
 )
 _EXIT_TRACKER = 3
 _LINE_SECONDS = 10  # between two lines of progress without a terminal
-_NAME_ONE = "name a tracker with --mlflow URI, --tensorboard DIR or --wandb PROJECT"
+_NAME_ONE = "name a tracker with --mlflow URI, --tensorboard DIR, --wandb PROJECT or --tracker NAME"
 
 
 def track(
@@ -50,6 +50,10 @@ def track(
     namespace: Namespace = None,
     context: Context = None,
     kubeconfig: Kubeconfig = None,
+    tracker: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME[=ADDRESS]", help="Tracker of an installed plugin. Repeatable.", show_default=False),
+    ] = None,
 ) -> None:
     """Copy a run's metrics and parameters to experiment trackers, during the job or after it.
 
@@ -64,7 +68,7 @@ def track(
     """
     from ..results.run_folder import is_run
 
-    targets = _named(mlflow, experiment, tensorboard, wandb)
+    targets = _named(mlflow, experiment, tensorboard, wandb, tracker or [])
     here = not (namespace or context or kubeconfig)
     if here and is_run(Path(run)):
         raise typer.Exit(_on_this_machine(Path(run), targets))
@@ -91,7 +95,9 @@ def _on_cluster(
     return from_cluster(kubeconfig, context, namespace, work, before, needs=needs.job_files(name, watch=True))
 
 
-def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: str | None) -> list[Target]:
+def _named(
+    mlflow: str | None, experiment: str, tensorboard: str | None, wandb: str | None, plugins: list[str]
+) -> list[Target]:
     from ..results.trackers.target import Target
 
     if experiment and mlflow is None:
@@ -101,11 +107,13 @@ def _named(mlflow: str | None, experiment: str, tensorboard: str | None, wandb: 
         *([Target("TensorBoard", tensorboard)] if tensorboard is not None else []),
         *([Target("WandB", project=wandb)] if wandb is not None else []),
     ]
+    options = {target: f"--{target.type.lower()}" for target in targets}
+    targets += [Target(*each.split("=", 1)) for each in plugins]
     for target in targets:
         try:
             target.check()
         except ConfigError as e:
-            refuse(f"--{target.type.lower()}: {e}")
+            refuse(f"{options.get(target, '--tracker')}: {e}")
     return targets
 
 

@@ -51,6 +51,7 @@ _ORDER = {
         "fedjob.cluster": "connect Cluster Job Series JobStatus SiteStatus Notice Transfer ClusterError",
         **dict.fromkeys(("fedjob.client", "fedjob.errors", "fedjob.lightning", "fedjob.hf", "fedjob.split"), "patch"),
         "fedjob.tracking": "SummaryWriter",
+        "fedjob.results.trackers.plugin": "Tracker Settings Point Mark",
         "fedjob.jobfile": "load loads validate to_yaml json_schema JobFileError Problem",
         "fedjob.api": "",
     },

@@ -25,7 +25,7 @@ MODULES = (
     "fedjob.nvflare.scaffold", "fedjob.split", "fedjob.telemetry.records", "fedjob.tensors.tree", "fedjob.testing",
     "fedjob.tracking", "fedjob.workflows.aggregation", "fedjob.workflows.peers", "fedjob.workflows.sampling",
     "fedjob.workflows.pooled_evaluation", "fedjob.workflows.profiles", "fedjob.workflows.site_differences",
-    "fedjob.workflows.trees",
+    "fedjob.workflows.trees", "fedjob.results.trackers.plugin",
 )  # fmt: skip
 _PLAIN = (str, int, float, type(None))
 # What a workflow tells the rest of fedjob.

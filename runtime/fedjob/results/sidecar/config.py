@@ -20,6 +20,7 @@ _CREDENTIALS: Mapping[str, Mapping[str, str]] = {  # variables by the key in the
     },
     "WandB": {"token": "WANDB_API_KEY"},
 }
+_OF_PLUGINS = {"token": "TRACKER_TOKEN", "username": "TRACKER_USERNAME", "password": "TRACKER_PASSWORD"}
 _PROXY_KEY = "proxyUrl"  # for a proxy with a password
 
 
@@ -66,8 +67,10 @@ def environment(place: Destination) -> tuple[dict[str, str], list[str]]:
     Raises ConfigError while the Secret or the CA bundle is missing or unusable.
     """
     secret = _secret(place) if place.secret else {}
-    found = {_ADDRESS[place.type]: place.address}
-    found |= {variable: secret[key] for key, variable in _CREDENTIALS[place.type].items() if key in secret}
+    found = {_ADDRESS.get(place.type, "TRACKER_ADDRESS"): place.address}
+    found |= {
+        variable: secret[key] for key, variable in _CREDENTIALS.get(place.type, _OF_PLUGINS).items() if key in secret
+    }
     if proxy := secret.get(_PROXY_KEY, place.proxy_url):
         found |= {"HTTPS_PROXY": proxy, "HTTP_PROXY": proxy}
     if place.entity:
@@ -81,7 +84,7 @@ def environment(place: Destination) -> tuple[dict[str, str], list[str]]:
 
 
 def _secret(place: Destination) -> dict[str, str]:
-    found, keys = {}, _CREDENTIALS[place.type]
+    found, keys = {}, _CREDENTIALS.get(place.type, _OF_PLUGINS)
     for key in (*keys, _PROXY_KEY):
         try:
             with Path(f"{place.folder}-secret", key).open("rb") as file:

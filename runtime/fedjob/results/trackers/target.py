@@ -13,17 +13,26 @@ from ...api import FederatedJob
 from ...base.text.sanitize import cut, one_line
 from ...errors import ConfigError
 from .description import Description
+from .entry_points import find_plugin, open_plugin
+from .plugin import Settings
 from .sink import ReportWait, Sink
 
 TENSORBOARD_FOLDER = "tensorboard"  # in a run folder
 _PACKAGES = {"MLflow": "mlflow", "TensorBoard": "tensorboard", "WandB": "wandb"}  # also the names of the extras
-_SECRETS = ("MLFLOW_TRACKING_TOKEN", "MLFLOW_TRACKING_PASSWORD", "WANDB_API_KEY", "DATABRICKS_TOKEN")
+_SECRETS = (
+    "MLFLOW_TRACKING_TOKEN",
+    "MLFLOW_TRACKING_PASSWORD",
+    "WANDB_API_KEY",
+    "DATABRICKS_TOKEN",
+    "TRACKER_TOKEN",
+    "TRACKER_PASSWORD",
+)
 _SHOWN_BYTES = 400
 
 
 @dataclass(frozen=True)
 class Target:
-    """A tracker. type: MLflow, TensorBoard or WandB.
+    """A tracker. type: MLflow, TensorBoard, WandB, or the name of a plugin.
 
     address: MLflow's tracking URI, "" for MLFLOW_TRACKING_URI; or TensorBoard's folder. project: MLflow's experiment or
     W&B's project; "" for that of the tracker's own variable, or else the job's name.
@@ -40,11 +49,16 @@ class Target:
 
     @property
     def uri(self) -> str:
-        """MLflow's tracking URI."""
-        return self.address or os.environ.get("MLFLOW_TRACKING_URI", "")
+        """MLflow's tracking URI, or a plugin's address."""
+        return self.address or os.environ.get(
+            "MLFLOW_TRACKING_URI" if self.type in _PACKAGES else "TRACKER_ADDRESS", ""
+        )
 
     def check(self) -> None:
         """Raise ConfigError if no attempt to write could succeed. Imports no library."""
+        if self.type not in _PACKAGES:
+            find_plugin(self.type)
+            return
         package = _PACKAGES[self.type]
         if (found := find_spec(package)) is None or found.origin is None:  # no origin: a folder of that name
             raise ConfigError(f"the package {package} is missing: pip install 'fedjob[{package}]'")
@@ -64,6 +78,8 @@ class Target:
 
     def open(self, description: Description, key: str, report_wait: ReportWait) -> Sink:
         """Return the sink of the runs with the ID `key`. Raises Diverged, and the errors of the tracker's library."""
+        if self.type not in _PACKAGES:
+            return open_plugin(self.type, Settings(self.uri, self.project or description.job, key))
         if self.type == "MLflow":
             from .mlflow_sink import MlflowSink
 

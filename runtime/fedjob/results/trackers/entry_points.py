@@ -1,0 +1,35 @@
+"""Finding and loading the trackers that other packages have registered."""
+
+from __future__ import annotations
+
+from importlib.metadata import EntryPoint, entry_points
+
+from ...api.v1alpha1.tracking import BUILT_IN_TRACKERS
+from ...errors import ConfigError
+from .plugin import Settings, Tracker
+
+_GROUP = "fedjob.trackers"
+
+
+def find_plugin(name: str) -> EntryPoint:
+    """Return the entry point of a tracker, without importing it. Raises ConfigError."""
+    installed = entry_points(group=_GROUP)
+    found = {each.value: each for each in installed.select(name=name)}
+    if not found:
+        known = ", ".join(sorted({*BUILT_IN_TRACKERS, *installed.names}))
+        raise ConfigError(f"no tracker {name} is installed; install its package, or choose one of {known}")
+    if len(found) > 1:
+        raise ConfigError(f"several packages provide the tracker {name}: {', '.join(sorted(found))}; keep only one")
+    return found.popitem()[1]
+
+
+def open_plugin(name: str, settings: Settings) -> Tracker:
+    """Return a plugin's writer. Raises ConfigError if it cannot be loaded, and whatever its constructor raises."""
+    entry = find_plugin(name)
+    try:
+        kind = entry.load()
+    except (Exception, SystemExit) as e:
+        raise ConfigError(f"cannot import {entry.value}: {type(e).__name__}: {e}") from e
+    if not (isinstance(kind, type) and issubclass(kind, Tracker)):
+        raise ConfigError(f"{entry.value} is not a subclass of {Tracker.__module__}.Tracker")
+    return kind(settings)
