@@ -200,7 +200,7 @@ def read_pinned(
     job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None
 ) -> Source:
     """Return a job with its code and the digest of its initial model. Exits with one line if a cluster cannot run it."""
-    from ...cluster.control.initial_model import with_digest
+    from ...cluster.control.local_model import with_digest
     from ...jobfile.job_series import SeriesOptions
 
     (source,) = _read_sources(job, files, include, overrides, SeriesOptions(), image)

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import replace
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from ...api import JobSpec
 from ...api.v1alpha1.adoption import REASONS, job_uid
-from ...api.v1alpha1.fields import byte_count
 from ...api.v1alpha1.names import (
     FEDERATED_JOB,
     ROLE_LABEL,
@@ -23,41 +19,22 @@ from ...api.v1alpha1.names import (
     upload_place,
 )
 from ...base.text.formatting import bytes_text
-from ...errors import ConfigError, StateError
+from ...errors import ConfigError
 from ...jobfile import JobFileError
-from ...model.description import read_description
-from ...tensors import precision
-from ...transport.objects import model_file
-from ...transport.objects.tensor_file import TensorFile, file_digest
 from ..client import MERGE, Connection
 from ..errors import ClusterError, JobRejected
 from ..events import announce, notify
 from ..jobs import Raw, condition, find, verdict
 from ..status.job_view import obstacles
 from ..status.operator_health import neglect, observed
-from ..volumes.upload import LocalModel, WritableVolume, send
+from ..volumes.upload import WritableVolume, send
 from .lifecycle import existing
+from .local_model import LocalModel, check_model, read_model, rejecting
 from .manifest import Source, stored
 
 _MANAGER = "fedjob-upload"  # owns the annotation alone, so that no apply of the job removes it
 _CLAIM_SECONDS = 30.0
 _WITHOUT_VOLUME = ("Invalid", "NameConflict", "ServerNotAllowed", *REASONS)  # reasons of the condition Accepted
-
-
-def with_digest(source: Source) -> Source:
-    """Return a job with the digest of its initial model's file. Raises JobRejected if a cluster cannot start from that.
-
-    A job that states the digest does not need the file yet.
-    """
-    initial, path = source.job.spec.model.initial, source.model_path
-    if initial is None or path is None:
-        return source
-    with _refusing(f"{source.path}: spec.model.initial.path: "):
-        if initial.digest and not path.exists():
-            return source
-        model = _read(path, initial.digest)
-        _check(model, source.job.spec)
-    return replace(source, job=source.job.with_initial_digest(model.digest))
 
 
 async def prepared(cluster: Connection, source: Source, document: dict[str, Any]) -> LocalModel | None:
@@ -70,11 +47,11 @@ async def prepared(cluster: Connection, source: Source, document: dict[str, Any]
     submitted = _submitted_initial_model(job)
     uploaded = await _uploaded(cluster, job) if submitted.get("path") == initial.path else []
 
-    with _refusing(f"{source.path}: spec.model.initial.path: "):
+    with rejecting(f"{source.path}: spec.model.initial.path: "):
         model = await _read_if_new(path, initial.digest, uploaded)
         if model is not None:
             _check_replaceable(job, model, uploaded)
-            await asyncio.to_thread(_check, model, source.job.spec)
+            await asyncio.to_thread(check_model, model, source.job.spec)
 
     digest = uploaded[0] if model is None else model.digest
     if "digest" in submitted or not _has_started(job):  # else spec.model is fixed without it
@@ -101,7 +78,7 @@ async def _read_if_new(path: Path, stated: str | None, uploaded: list[str]) -> L
     has_suitable_upload = bool(uploaded) and stated in (None, uploaded[0])
     if not path.exists() and has_suitable_upload:  # the job can be submitted again without the file
         return None
-    model = await asyncio.to_thread(_read, path, stated)
+    model = await asyncio.to_thread(read_model, path, stated)
     return None if _marks(model) == uploaded else model
 
 
@@ -115,10 +92,10 @@ async def upload_file(cluster: Connection, name: str, path: Path) -> None:
     if spec.model.initial is None or spec.model.initial.path is None:
         raise JobRejected(f"{name} does not set spec.model.initial.path, so it has no use for {path}")
     there = await _uploaded(cluster, job)
-    with _refusing(""):
-        model = await asyncio.to_thread(_read, path, spec.model.initial.digest)
+    with rejecting(""):
+        model = await asyncio.to_thread(read_model, path, spec.model.initial.digest)
         _check_replaceable(job, model, there)
-        await asyncio.to_thread(_check, model, spec)
+        await asyncio.to_thread(check_model, model, spec)
     end = verdict(job)
     if _has_run(job) and (end is None or end[0]) and condition(job, "Suspended").get("status") != "True":
         announce(f"{name} has started with this model already")
@@ -141,50 +118,6 @@ async def upload(cluster: Connection, job: Raw, model: LocalModel) -> Raw:
     job = await _annotate(cluster, job, " ".join((_place(job, claim), *_marks(model))))
     announce(f"uploaded {model.path.name} with digest {model.digest}")
     return job
-
-
-@contextmanager
-def _refusing(prefix: str) -> Iterator[None]:
-    try:
-        yield
-    except (ConfigError, StateError) as e:
-        raise JobRejected(f"{prefix}{e}") from e
-    except OSError as e:
-        raise JobRejected(f"{prefix}{e.filename}: {e.strerror}") from e
-
-
-def _read(path: Path, stated: str | None) -> LocalModel:
-    file = model_file.located(path)
-    size = model_file.layout_of(file).size
-    model_file.check_digest(file, digest := file_digest(file), stated)
-    return LocalModel(file, digest, size, model_file.adapter_config(file))
-
-
-def _check(model: LocalModel, spec: JobSpec) -> None:
-    """Raise ConfigError for a model with which the job would fail after the upload."""
-    file, exchange = TensorFile(model.path, model_file.layout_of(model.path), model.digest, b""), spec.model.exchange
-    model_file.check_whole(model.path)
-    if not file.layout.specs:
-        raise ConfigError(f"{model.path}: has no tensors, so there is nothing to train")
-    for pattern in precision.unmatched_patterns(list(file.layout.by_name), exchange.include):
-        raise ConfigError(f"{model.path}: has no tensor that matches {pattern!r} of spec.model.exchange.include")
-    if 2 * model.size > byte_count(spec.server.storage.size):
-        raise ConfigError(
-            f"{model.path}: has {bytes_text(model.size)}, and the server's volume needs room for it and the final "
-            f"model; raise spec.server.storage.size from {spec.server.storage.size} to about (sites + 4) × the model"
-        )
-    frozen = read_description(file.layout.description).frozen  # these may stay at the sites
-    sent = precision.wire_form(precision.master_form(precision.without(file, frozen), exchange.include), exchange.dtype)
-    if sent.layout.data_size > exchange.max_size:
-        raise ConfigError(
-            f"{model.path}: {sent.layout.data_size} bytes would travel, expected at most {exchange.max_size}; raise "
-            "spec.model.exchange.maxBytes, or select tensors with spec.model.exchange.include"
-        )
-    if name := model_file.first_diverged(file, list(sent.layout.by_name)):
-        raise ConfigError(
-            f"{model.path}: tensor {name!r} has NaN or infinite weights; use a checkpoint from before training "
-            f"diverged, or exclude a constant with '!{name}' in spec.model.exchange.include"
-        )
 
 
 def _check_replaceable(job: Raw, model: LocalModel, there: list[str]) -> None:

@@ -30,6 +30,6 @@ def read_sources(
         notify(line)
     if not options:
         return sources
-    from .initial_model import with_digest  # loads numpy
+    from .local_model import with_digest  # loads numpy
 
     return [with_digest(source) for source in sources]  # so that a repeated series notices another model

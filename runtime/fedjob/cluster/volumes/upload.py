@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import dataclass
-from pathlib import Path
 
 from ...api.backoff import backoff_seconds
 from ...api.v1alpha1.adoption import job_uid
@@ -15,6 +13,7 @@ from ...base.text.formatting import bytes_text
 from ...server import initial_file
 from ...server.initial_file import BLOCK_BYTES, COUNT_BYTES, EXIT_CUT, EXIT_DAMAGED, EXIT_NO_SPACE
 from ...transport.objects.tensor_file import file_digest
+from ..control.local_model import LocalModel
 from ..errors import (
     ApiFailure,
     ClusterError,
@@ -28,16 +27,6 @@ from .reader_pod import READER, WRITER
 
 _TRIES = 8  # consecutive attempts without progress, in about a minute
 _PAUSE_SECONDS = 0.5  # before the second attempt; doubles with each
-
-
-@dataclass(frozen=True)
-class LocalModel:
-    """A model on this machine. config: that of an adapter, b"" for none."""
-
-    path: Path
-    digest: str
-    size: int
-    config: bytes
 
 
 class Damaged(ClusterError):  # noqa: N818 - a state

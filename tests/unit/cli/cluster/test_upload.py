@@ -14,7 +14,7 @@ import pytest
 import yaml
 from safetensors.numpy import save
 
-from fedjob.cluster.control.initial_model import with_digest
+from fedjob.cluster.control.local_model import with_digest
 from fedjob.cluster.control.manifest import one_file, parsed
 from fedjob.cluster.errors import ClusterError, JobRejected, StreamCut
 from fedjob.cluster.volumes.upload import Damaged, LocalModel, send
