@@ -1819,10 +1819,13 @@ spec:
                   - type
                   properties:
                     type:
-                      description: 'MLflow, TensorBoard, WandB (Weights & Biases), or the name of an installed plugin. Allowed: MLflow, TensorBoard,
-                        WandB, or a plugin''s name of up to 32 letters, digits and ''-''.'
+                      description: Kind of tracker. WandB is Weights & Biases.
                       type: string
-                      pattern: ^[A-Za-z]([-A-Za-z0-9]{0,30}[A-Za-z0-9])?$
+                      enum:
+                      - MLflow
+                      - TensorBoard
+                      - WandB
+                      - Plugin
                     project:
                       description: 'MLflow experiment or W&B project. TensorBoard has none. Only MLflow takes a path, which Databricks requires.
                         Default: the job''s name. Allowed: letters, digits, ''-'', ''_'', ''.'' and spaces, starting and ending with a letter
@@ -1839,7 +1842,16 @@ spec:
                       minLength: 1
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    plugin:
+                      description: 'With the type Plugin: the name of an entry point in the group fedjob.trackers. Allowed: lower-case letters,
+                        digits, ''-'' and ''_'', starting with a letter.'
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z][-a-z0-9_]*$
                   x-kubernetes-validations:
+                  - rule: has(self.plugin) == (self.type == 'Plugin')
+                    message: plugin must be set for the type Plugin, and only for it
                   - rule: self.type == 'MLflow' || !has(self.project) || !self.project.startsWith('/')
                     message: 'project: must not be a path unless type is MLflow'
                 x-kubernetes-list-type: map

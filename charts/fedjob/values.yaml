@@ -149,12 +149,12 @@ server:
 
 # Experiment trackers to which jobs may send their metrics with `spec.tracking`, from a sidecar in the server's pod.
 tracking:
-  # Each has `name`, `type` (MLflow, WandB or a plugin), `address` (a URL), the `namespaces` whose jobs may use it ("*":
+  # Each has `name`, `type` (MLflow or WandB), `address` (a URL), the `namespaces` whose jobs may use it ("*":
   # all), and `egress`: NetworkPolicy rules with `to` and `ports`. The rules hold for the whole pod, including the
   # server and a job's own code. Optional: `secret`, a Secret fj-tracking-NAME in each of these namespaces with the
   # key `token`, or `username` and `password`; `caBundle` (`configMap`, `key`), also there; `proxyUrl`, or that key
   # of the Secret if it has a password; W&B's `entity`; and MLflow's `experimentFolder`, the path that contains
-  # the jobs' experiments, as on Databricks.
+  # the jobs' experiments, as on Databricks. A tracker plugin in `serverImage` has `type: Plugin` and its name as `plugin`.
   destinations: []
   # Requests and limits of the sidecar. If a quota or rule refuses them, the server starts without it.
   resources:

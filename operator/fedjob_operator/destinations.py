@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.fields import (
     ResourceName,
     repeated,
 )
-from fedjob.api.v1alpha1.tracking import EXPERIMENT_PATH, TrackerType, broken_type_rules
+from fedjob.api.v1alpha1.tracking import EXPERIMENT_PATH, PluginName, broken_plugin_rules
 
 _HOST = r"([A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?|\[[0-9a-fA-F:.]+\])(:[1-9][0-9]{0,4})?"  # without a password
 _BYTE = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
@@ -85,7 +85,8 @@ class Destination(Part):
     )
 
     name: DnsLabel
-    type: TrackerType
+    type: Literal["MLflow", "WandB", "Plugin"]
+    plugin: PluginName | None = None
     address: str = Field(max_length=512, pattern=rf"^https?://{_HOST}(/[-A-Za-z0-9_.~/]*)?$")
     namespaces: tuple[DnsLabel | Literal["*"], ...] = Field(strict=False, min_length=1)
     egress: tuple[EgressRule, ...] = Field(strict=False, min_length=1)
@@ -96,9 +97,7 @@ class Destination(Part):
     experiment_folder: Annotated[str, Field(max_length=128, pattern=rf"^{EXPERIMENT_PATH}$")] | None = None
 
     def _broken_rules(self) -> Iterator[Broken]:
-        yield from broken_type_rules(self.type)
-        if self.type == "TensorBoard":
-            yield Broken(("type",), self.type, "a tracker with a server, because a cluster writes no event files")
+        yield from broken_plugin_rules(self.type, self.plugin)
         if self.experiment_folder and self.type != "MLflow":
             yield Broken(("experimentFolder",), self.experiment_folder, "none, because only MLflow has folders")
 

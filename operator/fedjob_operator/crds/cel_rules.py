@@ -550,6 +550,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
     ),
     "spec.server.scheduling.tolerations[]": _TOLERATION,
     "spec.tracking[]": (
+        Rule("has(self.plugin) == (self.type == 'Plugin')", "plugin must be set for the type Plugin, and only for it"),
         Rule(
             "self.type == 'MLflow' || !has(self.project) || !self.project.startsWith('/')",
             "project: must not be a path unless type is MLflow",

@@ -15,7 +15,6 @@ from typer.core import TyperCommand, TyperGroup
 
 from .. import FedJobError, __version__
 from ..api import FederatedJob
-from ..api.v1alpha1.tracking import BUILT_IN_TRACKERS
 from ..base.terminal import emit, say, say_error
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from ..jobfile.load import text_of
@@ -339,13 +338,13 @@ def validate(job: OptionalJobFile = None) -> None:
 def _note_missing_trackers(job: FederatedJob) -> None:
     """Warn of plugins that are not installed here. On a cluster, the hub may have them."""
     for position, tracker in enumerate(job.spec.trackers):
-        if tracker.type not in BUILT_IN_TRACKERS:
+        if tracker.plugin:
             from ..results.trackers.entry_points import find_plugin
 
             try:
-                find_plugin(tracker.type)
+                find_plugin(tracker.plugin)
             except FedJobError as e:
-                say_error(f"warning: spec.tracking[{position}].type: {e}")
+                say_error(f"warning: spec.tracking[{position}].plugin: {e}")
 
 
 def _note_unused(job: FederatedJob) -> None:

@@ -148,7 +148,7 @@ def _unplaced(job: FederatedJob, tracking: Tracking) -> Iterator[State]:
             usable = candidates(tracker.model_copy(update={"destination": None}), namespace, tracking)
             given = f'got "{tracker.destination}"' if tracker.destination else "not set"
             known = f"expected one of {', '.join(each.name for each in usable)}"
-            none = f"and the hub has no {tracker.type} destination for namespace {namespace}"
+            none = f"and the hub has no {tracker.plugin or tracker.type} destination for namespace {namespace}"
             yield State(
                 FALSE, "NoDestination", f"spec.tracking[{position}].destination: {given}, {known if usable else none}"
             )

@@ -27,7 +27,9 @@ async def track(cluster: Connection, name: str, targets: Sequence[Target], image
     """Copy a job to the trackers until it has ended or is suspended; return the exit code of `show`."""
     raw = await find(cluster, name)
     job, copied, abandoned = _as_its_server_has_it(raw), threading.Event(), threading.Event()
-    projects: dict[str, str] = {each.type: each.project or name for each in job.spec.trackers} if job else {}
+    projects: dict[str, str] = (
+        {each.plugin or each.type: each.project or name for each in job.spec.trackers} if job else {}
+    )
     targets = [replace(each, project=each.project or projects.get(each.type, "")) for each in targets]  # the sidecar's
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
         folder = RunFolder(Path(temporary), lambda: not copied.is_set(), job, name)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from importlib.metadata import EntryPoint, entry_points
 
-from ...api.v1alpha1.tracking import BUILT_IN_TRACKERS
 from ...errors import ConfigError
 from .plugin import Settings, Tracker
 
@@ -16,8 +15,8 @@ def find_plugin(name: str) -> EntryPoint:
     installed = entry_points(group=_GROUP)
     found = {each.value: each for each in installed.select(name=name)}
     if not found:
-        known = ", ".join(sorted({*BUILT_IN_TRACKERS, *installed.names}))
-        raise ConfigError(f"no tracker {name} is installed; install its package, or choose one of {known}")
+        known = ", ".join(sorted(installed.names)) or "none"
+        raise ConfigError(f"the tracker plugin {name} is not installed (found: {known}); install its package")
     if len(found) > 1:
         raise ConfigError(f"several packages provide the tracker {name}: {', '.join(sorted(found))}; keep only one")
     return found.popitem()[1]

@@ -1,7 +1,7 @@
 """Experiment trackers from other packages.
 
-Subclass `Tracker`, and register the class as an entry point in the group `fedjob.trackers`. The entry point's name is
-then a `type` for `spec.tracking`.
+Subclass `Tracker`, and register the class as an entry point in the group `fedjob.trackers`. A job selects it in
+`spec.tracking` with `type: Plugin`, and with the entry point's lower-case name as `plugin`.
 """
 
 from __future__ import annotations

@@ -107,4 +107,6 @@ class Target:
 def targets_of(job: FederatedJob, run: Path) -> list[Target]:
     """Return the trackers of `spec.tracking` for a run on this machine."""
     folders = {"TensorBoard": str(run / TENSORBOARD_FOLDER)}
-    return [Target(each.type, folders.get(each.type, ""), each.project or "") for each in job.spec.trackers]
+    return [
+        Target(each.plugin or each.type, folders.get(each.type, ""), each.project or "") for each in job.spec.trackers
+    ]

@@ -41,7 +41,7 @@ with contextlib.suppress(OSError):
 def candidates(tracker: Tracker, namespace: str, tracking: Tracking) -> list[Destination]:
     """Return the destinations that a job's tracker may mean."""
     usable = (each for each in tracking.destinations if each.type == tracker.type and each.is_open_to(namespace))
-    return [each for each in usable if tracker.destination in (None, each.name)]
+    return [each for each in usable if each.plugin == tracker.plugin and tracker.destination in (None, each.name)]
 
 
 def chosen(job: FederatedJob, tracking: Tracking) -> list[tuple[Tracker, Destination]]:
@@ -109,7 +109,7 @@ def _config(job: FederatedJob, places: list[tuple[Tracker, Destination]]) -> dic
     """Return a `fedjob.results.sidecar.config.SidecarConfig`."""
     trackers = [
         {
-            "type": place.type,
+            "type": place.plugin or place.type,
             "project": place.resolve(tracker.project or job.metadata.name),
             "destination": place.name,
             "address": place.address,
