@@ -6,10 +6,11 @@ import pytest
 
 from fedjob.algorithms import WORKFLOWS, algorithm_for
 from fedjob.api.v1alpha1.workflows import CLASSES
+from fedjob.api.v1alpha1.workflows.custom import FileWorkflow
 
 
 def test_every_built_in_workflow_has_an_algorithm():
-    built_in = {name for name, kind in CLASSES.items() if not kind.traits.runs_user_code}
+    built_in = {name for name, kind in CLASSES.items() if not issubclass(kind, FileWorkflow)}
     missing = built_in - WORKFLOWS.keys()
     assert not missing, f"add {missing} to WORKFLOWS in fedjob/algorithms.py"
 

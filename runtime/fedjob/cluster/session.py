@@ -32,7 +32,7 @@ async def perform(where: Where, work: Callable[[Connection], Awaitable[_Result]]
 
 @dataclass(frozen=True)
 class Session:
-    """The cluster of the Python API. Each call connects anew, so there is nothing to close or to expire."""
+    """The cluster of the Python API. Each call opens its own connection, so there is nothing to close or to expire."""
 
     where: Where
     progress: Listener | bool

@@ -101,4 +101,5 @@ def limits_of(spec: JobSpec) -> Limits:
         max_bytes=spec.model.exchange.max_size,
         clip=spec.model.exchange.clip,
         max_examples=spec.workflow.max_examples,
+        verifies_replay=spec.workflow.traits.runs_user_code,
     )

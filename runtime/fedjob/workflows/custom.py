@@ -169,8 +169,9 @@ class _Execution:
         peers = UserPeers(server)
         self._inputs |= {"peers": list(peers.clients), "rounds": w.rounds}
         self._variables.given = (peers, w, self.options)
+        run_rounds = self._find_server()  # first, as the saved variables belong to its loops
         state = self._restored(saved, server)
-        states = self._find_server()(peers, state, w, self.options)
+        states = run_rounds(peers, state, w, self.options)
         before = state.model
         del state
         for done in range(saved.round + 1, w.rounds + 1):

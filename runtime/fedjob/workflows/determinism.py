@@ -35,7 +35,9 @@ def find_warnings(file: str, code: str, siblings: Mapping[str, str]) -> list[str
         imports = dict(pair for node in ast.walk(trees[path]) for pair in _list_imported(node))
         for line, called in sorted(set(_find_varying(statements, imports, frozenset()))):
             remedy = "derive values from the round number, as with numpy.random.default_rng([seed, round])"
-            warnings.append(f"{path}:{line}: {called}() may differ after a restart, and so may the model; {remedy}")
+            warnings.append(
+                f"{path}:{line}: {called}() may differ after a restart, which then changes the model or fails the job; {remedy}"
+            )
     return warnings
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import pickle
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -26,7 +27,8 @@ class _Fingerprint(Packer):
     """Packs any value, only to see whether it changes."""
 
     def _packed(self, value: Any, place: str, part: Callable[..., Any]) -> list[Any]:
-        if isinstance(value, Iterator):
+        is_at_rest = isinstance(value, io.IOBase) and (value.closed or not value.readable())  # such as a log file
+        if isinstance(value, Iterator) and not is_at_rest:
             return [object()]  # it may have advanced
         with suppress(NotStorable):
             packed = super()._packed(value, place, part)

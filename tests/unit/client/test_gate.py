@@ -102,7 +102,7 @@ def test_the_guide_has_a_row_for_each_purpose_with_its_workflows():
     text = (ROOT / "docs/privacy/outbound-data.md").read_text()
     rows = dict(re.findall(r"^\| `(\w+)` \| ([^|]+) \|", text.partition("## Through the client")[2], re.MULTILINE))
     assert list(rows)[: len(Purpose)] == list(Purpose)
-    types = {*WORKFLOWS, "Custom"}
+    types = {*WORKFLOWS, "Custom", "CustomAggregator"}
     for purpose in Purpose:
         named = set(re.findall(r"`(\w+)`", rows[purpose]))
         stated = types - named if rows[purpose].startswith("all") else named

@@ -93,5 +93,5 @@ spec:
       - {key: example.com/spot, operator: Equal, value: "yes", effect: NoSchedule}
       - {operator: Exists}
   privacy: {peerEncryption: Preferred, metrics: Send}
-  tracking: [{type: MLflow, project: Digits 2, destination: research}, {type: TensorBoard}]
+  tracking: [{type: MLflow, project: Digits 2, destination: research}, {type: TensorBoard}, {type: Plugin, plugin: sqlite}]
   submitter: author@uni.example

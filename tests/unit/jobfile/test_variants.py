@@ -20,14 +20,16 @@ def job(changes: str) -> FederatedJob:
 
 
 def test_the_tables_of_types_agree() -> None:
-    assert (find(WORKFLOW) or {})[VARIANTS].keys() == {*WORKFLOWS, "Custom"} >= set(DEFAULT_WORKFLOWS)
+    assert (
+        (find(WORKFLOW) or {})[VARIANTS].keys() == {*WORKFLOWS, "Custom", "CustomAggregator"} >= set(DEFAULT_WORKFLOWS)
+    )
 
 
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
         ("type=fedbuf", r'type: got "fedbuf", expected FedAvg, .*; did you mean FedBuff\?$'),
-        ("file=a.py", "file: belongs to Custom, but the type is FedAvg"),
+        ("file=a.py", "file: belongs to Custom or CustomAggregator, but the type is FedAvg"),
         ("options.maxStaleness=1", "options.maxStaleness: belongs to FedBuff, but the type is FedAvg"),
         ("type=FedBuff options.maxStaleness=-1", "options.maxStaleness: got -1, expected an integer from "),
         ("type=Custom", "file: missing, expected a relative path"),

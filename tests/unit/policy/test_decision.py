@@ -14,6 +14,7 @@ pytestmark = pytest.mark.security
 
 TYPES = [each.model_fields["type"].default for each in get_args(get_args(AnyWorkflow)[0])]
 NEEDED: dict[str, Any] = {"Statistics": {"options": {"features": [{"name": "age"}]}}, "Custom": {"file": "own.py"}}
+NEEDED["CustomAggregator"] = NEEDED["Custom"]
 NEEDED["Regression"] = {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}}
 PIN = "sha256:" + "0" * 64
 

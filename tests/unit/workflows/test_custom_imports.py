@@ -99,7 +99,7 @@ def test_state_in_other_files_survives_a_restart(files):
     ("setup", "step"),
     [
         ("import random\nthing = random.Random(0)", "thing.random()"),
-        ("from io import StringIO\nthing = StringIO()", "thing.write('x')"),
+        ("from array import array\nthing = array('i')", "thing.append(1) or len(thing)"),
         ("import acme_rules\nthing = acme_rules.Counter()", "thing()"),
     ],
 )
@@ -113,6 +113,7 @@ def test_a_packages_object_that_cannot_be_saved_fails_a_restart(setup, step):
 
 def test_objects_that_do_not_change_cause_no_warning():
     setup = "import logging, threading\nfrom scipy.stats import norm, trim_mean\n"
+    setup += "with open('flow.py') as file: text = file.read()\n"
     setup += "log, lock, normal = logging.getLogger('x'), threading.Lock(), norm(0, 2)"
     result = run({"flow.py": setup + RULE.format("log.debug('x') or norm.cdf(0) + normal.cdf(0) + trim_mean([1], 0)")})
     assert (result.params["w"].tolist(), list(result.warnings)) == ([6], [])
@@ -145,8 +146,13 @@ def server(peers, state, workflow, options):
 """
     whole = run({"flow.py": HEAD + flow})
     assert [each.reason for each in whole.warnings] == ["NotDeterministic"]
+    outcomes = set()
     for kill in range(whole.calls):
-        assert run({"flow.py": HEAD + flow}, kill).params["w"].tolist() == [3]
+        try:
+            outcomes.add(run({"flow.py": HEAD + flow}, kill).params["w"].item())
+        except JobFailed as e:
+            outcomes.add(e.reason)
+    assert outcomes == {3, "WorkflowFailed"}
 
 
 @pytest.mark.parametrize(
@@ -189,7 +195,7 @@ def test_validate_warns_only_of_what_the_workflow_uses():
 @pytest.mark.security
 def test_a_custom_aggregator_reads_only_noised_updates():
     flow = "def aggregate(model, updates, options):\n    return updates[0].parts['params']"
-    noise = {"unit": "Site", "epsilon": 1, "delta": 1e-5, "maxNorm": 1}
+    noise = {"unit": "Site", "epsilon": 1, "delta": 1e-5, "clip": 1}
     privacy = Privacy.model_validate({"differential": noise})
     result = run({"flow.py": flow}, kind=CustomAggregator, size=20_000, privacy=privacy)
     built_in = testing.run(Median(rounds=3), {"w": np.zeros(20_000)}, {"a": train}, privacy=privacy)

@@ -162,7 +162,7 @@ def test_what_a_checkpoint_cannot_hold_is_refused_by_its_field():
 def test_a_checkpoint_with_the_fields_of_the_state_loads(tmp_path):
     checkpoint.save(tmp_path, State(1, in_memory({"w": np.ones(1)}), in_memory({"w": np.full(1, 7.0)})), 0.0)
     workflow = Custom(file="mine.py", rounds=2)
-    own = UserWorkflow(workflow, HEAD + "def server(p, s, w, o): yield State(2, s.optimizer)")
+    own = UserWorkflow(workflow, HEAD + "def server(p, s, w, o): yield State(2, s.optimizer)", {})
     peers = Coordinator(["a"], frozenset(), Limits(1, 1, 1, 1, 1), tmp_path)
     (after,) = own.server(peers, checkpoint.load(tmp_path, own.State)[0], workflow)
     assert array(after.model, "w") == 7

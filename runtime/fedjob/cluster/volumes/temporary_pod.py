@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
@@ -73,7 +74,15 @@ async def create(
 
 async def _post(cluster: Connection, namespace: str, pod: Raw) -> str:
     what = f"create a pod that mounts the volume in namespace {namespace}"
-    _, made = await cluster.call("POST", POD.path(namespace), what, query=[("fieldManager", FIELD_MANAGER)], body=pod)
+    query = [("fieldManager", FIELD_MANAGER)]
+    request = asyncio.create_task(cluster.call("POST", POD.path(namespace), what, query=query, body=pod))
+    try:
+        _, made = await asyncio.shield(request)
+    except asyncio.CancelledError:  # only the response has the name of the pod, which would stay for hours
+        with contextlib.suppress(ApiFailure, ClusterError):
+            _, made = await request
+            await delete(cluster, namespace, made["metadata"]["name"])
+        raise
     return str(made["metadata"]["name"])
 
 

@@ -30,6 +30,7 @@ class Limits:
     int8_diff: bool = False
     clip: float | None = None
     slowdown: int = 1
+    verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`
 
     def slowed(self, factor: int) -> Limits:
         """Return the limits for sites that get only one part in `factor` of the time."""

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from functools import partial
 from typing import NamedTuple
 
+from ...errors import JobFailed
 from ...model.header import Header
 from ...model.task_kinds import FOR_SCRIPTS
 from ...transport.objects.tensor_file import TensorFile
 from ...workflows.peers import Message
+from ..state import sent_tasks
 from ..state.description_record import DescriptionRecord
 from .dispatcher import Dispatcher
 from .events import Begin
@@ -43,6 +46,8 @@ class ServerTasks:
         # Outside the transaction: the files may be large, and sites connect meanwhile.
         journal = dispatcher.folders.open_journal(task.round)
         files = self._write_files(task, key, is_note=rule is None)
+        if dispatcher.limits.verifies_replay:
+            self._verify_replay(files, sites)
         files.restore(journal)
         state = TaskState(key, sites, rule, part_sizes(files.parts))
         restore(state, journal.records, files.results)
@@ -68,6 +73,20 @@ class ServerTasks:
         parts = folders.retry_while_disk_full(write)
         packed = folders.retry_while_disk_full(partial(packed_parts, parts, key, folder, folders.recycled))
         return WrittenParts(parts, packed, exact_buffers)
+
+    def _verify_replay(self, files: TaskFiles, sites: frozenset[str]) -> None:
+        """Raise JobFailed if an earlier process has sent another task under this key."""
+        key = files.key
+        folders = self._dispatcher.folders
+        meta = json.loads(files.header or "{}").get("meta") or {}
+        content = [sorted(sites), meta, sorted(part_sizes(files.parts))]
+        name = f"{key.kind}.{key.number}.{files.exact_buffers:d}"  # older sites get other bytes for the same model
+        if not folders.retry_while_disk_full(partial(sent_tasks.record, folders.folder(key.round), name, content)):
+            raise JobFailed(
+                "WorkflowFailed",
+                f"{key.text}: after a restart, the workflow sent another task than before, so the sites' results do "
+                "not fit; make it deterministic, or resume the job to start this round again",
+            )
 
     def _write_files(self, task: Message, key: TaskKey, *, is_note: bool) -> TaskFiles:
         written = self.write_parts(task, key)

@@ -24,7 +24,7 @@ from ...privacy import attempt_settings
 from ...privacy.secure_aggregation.settings import masking_of
 from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
 from ...telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
-from . import opened_round
+from . import opened_round, sent_tasks
 from .job_record import JobRecord
 from .journal import Journal
 from .warnings import WARNINGS_FILE, Warnings
@@ -96,6 +96,8 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
     if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
         what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
+    if what in ("", "LastTask") and sent_tasks.have_diverged(config.state):
+        what = "OpenRound"
     if what:
         _repeat(config, what, last)
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):

@@ -309,8 +309,9 @@ def test_stricter_limits_do_not_stop_a_running_server(world: Any) -> None:
     assert world.condition(key, "Complete") == ("True", "RoundsCompleted")
 
 
-def test_a_custom_workflow_runs_only_where_the_hub_allows_it() -> None:
-    workflow = {"type": "Custom", "file": "mine.py", "rounds": 1}
+@pytest.mark.parametrize("kind", ["Custom", "CustomAggregator"])
+def test_a_custom_workflow_runs_only_where_the_hub_allows_it(kind: str) -> None:
+    workflow = {"type": kind, "file": "mine.py", "rounds": 1}
     assert against(NOTHING, workflow=workflow) == [
         "spec.workflow.file runs in the server: denied by server.allowed.customWorkflow of the hub's chart"
     ]
