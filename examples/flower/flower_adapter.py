@@ -201,7 +201,9 @@ def main() -> None:
     options = parser.parse_args()
 
     client = fedjob.init()
-    project = tomllib.loads(options.pyproject.read_text("utf-8")).get("tool", {}).get("flwr", {}).get("app", {})
+    project = (
+        tomllib.loads(options.pyproject.read_text(encoding="utf-8")).get("tool", {}).get("flwr", {}).get("app", {})
+    )
     if "clientapp" not in project.get("components", {}):
         raise ValueError(f"{options.pyproject} names no app; set clientapp in [tool.flwr.app.components]")
     sys.path.insert(0, str(options.pyproject.resolve().parent))

@@ -3,7 +3,7 @@ kind: FederatedJob
 metadata: {name: custom-aggregator}
 spec:
   workflow:
-    type: Custom
+    type: CustomAggregator
     file: sign_vote.py
     customOptions: {agreement: 0.3}
     rounds: 15

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import json
 import shutil
 import subprocess
@@ -29,7 +30,7 @@ MODEL = {"w": np.full(MIB, 1 / 3, np.float32)}  # four chunks and a header
 POLICY = {
     "outputs": {"claim": "outputs"},
     "pods": {"stateClaim": "state"},
-    "rules": [{"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["FedAvg", "Swarm", "Gossip", "PeerCyclic", "Split"]}],
+    "rules": [{"name": "all", "images": [{"repository": "localhost/*"}], "inlineCode": "Allow", "workflows": ["FedAvg", "Swarm", "Gossip", "PeerCyclic", "Split", "Alone", "Regression", "Statistics"]}],
 }  # fmt: skip
 SCRIPT = """
 import numpy as np, fedjob, pathlib
@@ -284,3 +285,47 @@ def test_the_termination_message_has_the_text_of_an_exit_beside_the_record(host,
     environment = {**site.environment, RECORD_FILE_VARIABLE: str(file)}
     assert subprocess.run(site.command, cwd=site.directory, env=environment, check=False, timeout=120).returncode == 1
     assert (last_error(file.read_text()), of_message(file.read_text()).rounds) == ("SystemExit: no test data", 1)
+
+
+@pytest.mark.security
+def test_after_alone_each_site_keeps_its_own_model(new_job):
+    script = SCRIPT.replace("type(0.01)", "type(len(fedjob.get_site_name()))")
+    run, outputs = run_with_policy(new_job, ["a", "bb", "plain"], script, workflow={"type": "Alone", "rounds": 2})
+    for site in ("a", "bb"):
+        assert load_file(outputs[site] / "model.safetensors")["h"].tolist() == [1 + 2 * len(site)] * 3
+        assert record(outputs[site])["modelDigest"] == file_digest(run.folder / "models" / site / "model.safetensors")
+
+
+TABLE = """
+import numpy as np, fedjob
+fedjob.init()
+age = np.arange(41.0) + {"north": 0, "south": 100}[fedjob.get_site_name()]
+rare = age + 7000 if fedjob.get_site_name() == "south" else np.where(age < 2, age, np.nan)
+table = {"age": age, "rare": rare, "y": age % 7, "sex": ["f", "m"] * 20 + ["f"]}
+"""
+
+
+def test_a_site_keeps_the_coefficients_of_a_regression(new_job):
+    options = {"family": "Linear", "outcome": "y", "predictors": [{"name": "age"}]}
+    workflow = {"type": "Regression", "rounds": 1, "options": options}
+    run, outputs = run_with_policy(
+        new_job, ["north", "south"], TABLE + "fedjob.fit_regression(table)", workflow=workflow
+    )
+    for folder in outputs.values():
+        assert (folder / "tables.csv").read_bytes() == (run.folder / "tables.csv").read_bytes()
+
+
+@pytest.mark.security
+def test_a_site_keeps_its_own_and_pooled_statistics_but_none_of_another_site(new_job):
+    features = [{"name": "age"}, {"name": "rare"}, {"name": "sex", "categories": ["f", "m"]}]
+    workflow = {"type": "Statistics", "rounds": 1, "options": {"features": features}}
+    run, outputs = run_with_policy(
+        new_job, ["north", "south"], TABLE + "fedjob.send_statistics(table)", workflow=workflow
+    )
+    text = (outputs["north"] / "tables.csv").read_text("utf-8-sig")
+    age = next(csv.DictReader(text.splitlines()[1:]))
+    assert [float(age[name]) for name in ("Overall: n", "Overall: mean", "north: mean")] == [82, 70, 20]
+    assert "sex = f" in text
+    for of_south in ("south", "120.0", "7120.0", "7,120"):
+        assert of_south in (run.folder / "tables.csv").read_text("utf-8")
+        assert of_south not in text

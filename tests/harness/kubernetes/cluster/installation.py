@@ -23,6 +23,7 @@ _ALLOWED = json.dumps({
     "initialModel": {
         "images": [{"repository": f"{registry}/*"} for registry in ("localhost", "localhost:4999", "localhost:5000")]
     },
+    "customWorkflow": "Allow",
     "nodeLabels": {"example.com/pool": ["*"]},
     "priorityClassNames": ["tight"],
     "tolerations": [{"key": "example.com/pool", "operator": "Exists"}],

@@ -76,7 +76,7 @@ def found(cluster: Cluster, images: Images) -> None:
         "name": "examples",
         "from": {"namespaces": [TEAM]},
         "images": [{"repository": image.rpartition(":")[0]} for image in (images.runtime, images.examples)],
-        "workflows": ["FedAvg", "Swarm", "BoostedTrees", "Alone", "Regression"],
+        "workflows": ["FedAvg", "Swarm", "BoostedTrees", "Alone", "Regression", "Custom"],
         "env": ["ROUND_SECONDS"],
         "inlineCode": "Allow",
         "approval": "Automatic",

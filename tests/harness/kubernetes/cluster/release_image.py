@@ -1,4 +1,4 @@
-"""The runtime image of an earlier release: this checkout's, with a layer that replaces fedjob. It needs no builder."""
+"""An image of an earlier release: this checkout's, with a layer that replaces fedjob. It needs no builder."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from .images import Images
 _TYPE = "application/vnd.oci.image"
 
 
-def write(images: Images, release: str, folder: Path) -> tuple[str, Path]:
-    """Return the image's name and its archive, for nodes that have the other layers from the runtime's image."""
-    name = f"{images.runtime.rpartition(':')[0]}:{release}"
-    [runtime] = images.archives_of("runtime")
+def write(images: Images, release: str, folder: Path, role: str = "runtime") -> tuple[str, Path]:
+    """Return the image's name and its archive, for nodes that have the other layers from the image of this role."""
+    name = f"{getattr(images, role).rpartition(':')[0]}:{release}"
+    [runtime] = images.archives_of(role)
     with tarfile.open(runtime) as tar:
         manifest = _blob(tar, _read(tar, "index.json")["manifests"][0])
         configuration = _blob(tar, manifest["config"])

@@ -1,0 +1,1 @@
+from study_tools.harrell_davis import aggregate  # noqa: F401

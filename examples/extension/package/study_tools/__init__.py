@@ -1,0 +1,1 @@
+"""An aggregation rule and a tracker for fedjob."""
