@@ -32,7 +32,7 @@ def fedjob(installed, tmp_path):
 
     def run(*words, code=0):
         command = [sys.executable, "-m", "fedjob.cli.main", *words]
-        environment = {**os.environ, "PYTHONPATH": str(installed)}
+        environment = {**os.environ, "PYTHONPATH": f"{installed}:{ROOT / 'runtime'}"}
         done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
@@ -104,3 +104,30 @@ def test_a_round_whose_task_has_changed_in_a_restart_fails_and_can_start_again(n
     (job / "flow.py").write_text(DIVERGING)
     assert "sent another task" in job.run(code=1).status["message"]
     assert load_file(job.run("--resume").folder / "model.safetensors")["w"].tolist() == [1]
+
+
+PACKAGE = {
+    "__init__.py": "from .rule import step",
+    "memory.py": "calls = []",
+    "rule.py": """
+import os, pathlib, signal
+from fedjob.workflows.aggregation import combine
+from . import memory
+def step(model):
+    memory.calls.append(1)
+    if len(memory.calls) == 3 and not pathlib.Path("killed").exists():
+        pathlib.Path("killed").touch()
+        os.kill(os.getpid(), signal.SIGKILL)
+    return combine(lambda w: w + len(memory.calls), model)
+""",
+}
+
+
+def test_the_globals_of_an_extension_survive_a_killed_server(fedjob, installed, tmp_path):
+    (installed / "acme").mkdir()
+    for name, text in PACKAGE.items():
+        (installed / "acme" / name).write_text(text)
+    (tmp_path / "rule.py").write_text("import acme\ndef aggregate(model, updates, options): return acme.step(model)")
+    fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]")
+    assert (tmp_path / "runs/extension-01/killed").exists()
+    assert load_file(tmp_path / "runs/extension-01/model.safetensors")["w"].tolist() == [1 + 2 + 3 + 4 + 5] * 3

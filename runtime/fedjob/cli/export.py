@@ -16,7 +16,6 @@ from ..base.text.formatting import bytes_text, plural
 from ..cluster.access import needs
 from ..cluster.errors import EXIT_USAGE
 from ..errors import ConfigError, ExportError, FedJobError
-from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target, parse_target
 from .cluster.options import Context, Image, Kubeconfig, Namespace
 from .cluster.runner import from_cluster, refuse
 from .options import BestOption, Output, OutputOption
@@ -24,6 +23,7 @@ from .options import BestOption, Output, OutputOption
 if TYPE_CHECKING:
     from ..cluster.client import Connection
     from ..results.export.lineage import Lineage
+    from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target
 
 EXIT_CODES = (
     "Exit codes: 0 success, 2 invalid run folder, target or option, 3 registry or cluster unreachable, or request "
@@ -70,6 +70,7 @@ def export(
     An OCI registry gets the credentials of `docker login` or `oras login`. For MLflow, set `MLFLOW_TRACKING_URI` and
     `MLFLOW_TRACKING_TOKEN`, or `MLFLOW_TRACKING_USERNAME` and `MLFLOW_TRACKING_PASSWORD`.
     """
+    from ..results.export.target import parse_target
     from ..results.run_folder import is_run
 
     here = not (namespace or context or kubeconfig)
@@ -145,6 +146,8 @@ def _export(folder: Path, upload: Upload, output: Output, card: bytes | None, *,
 
 def _upload_to(target: Target, *, plain_http: bool, keep_card: bool) -> Upload:
     """Load the target's library and settings, so that a missing one shows before a long download."""
+    from ..results.export.target import DirectoryTarget, OciTarget
+
     try:
         if isinstance(target, OciTarget):
             return _to_oci(target, "http" if plain_http else "https", keep_card=keep_card)

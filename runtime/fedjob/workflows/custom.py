@@ -31,6 +31,7 @@ from ..tensors.safetensors import Layout, difference_between
 from ..tensors.tree import LazyTree, Tree, with_layout
 from . import determinism, fedavg, finite
 from .evaluation import final_evaluation
+from .extension_modules import find_extension_modules
 from .peers import ServerPeers, SitePeers, Train
 from .siblings import SIBLINGS, Siblings
 from .state_codec import NotStorable, Packer, Unpacker, as_lazy, rebuilt
@@ -135,14 +136,14 @@ class _Execution:
         self._inputs |= {f"options.{name}": repr(value) for name, value in self._given_options(workflow).items()}
 
     def _watch_modules(self) -> None:
-        """Keep the globals of the job's other files, and of an installed module that defines the algorithm."""
+        """Keep the globals of the job's other files, and of installed packages that extend fedjob."""
         for name, module in self._siblings.modules.items():
             self._variables.watch(name, module)
         self._siblings.on_import = self._variables.watch
         algorithm = self.parts.get("server") or self.parts["aggregate"]
-        home = inspect.getmodule(getattr(algorithm, "func", algorithm))
-        if home is not None and not home.__name__.startswith("fedjob."):
-            self._variables.watch(home.__name__, home)
+        files = [self.parts, *map(vars, self._siblings.modules.values())]
+        for name, module in find_extension_modules(algorithm, files).items():
+            self._variables.watch(name, module)
 
     def _find_server(self) -> Any:
         """Return the generator of the rounds. One from another file becomes resumable, as those of this file are."""

@@ -19,7 +19,6 @@ from ...base.text.sanitize import one_line
 from ...cluster.access import needs
 from ...cluster.errors import EXIT_USAGE
 from ...errors import FedJobError
-from ...trust.audit.chain import is_of_job
 from ..cluster.options import Context, Kubeconfig
 from ..cluster.runner import from_cluster, refuse
 from ..options import Output, OutputOption
@@ -139,6 +138,7 @@ def run_show(
 ) -> None:
     """Carry out `audit show` at any kind of site."""
     from ...trust.audit import verification
+    from ...trust.audit.chain import is_of_job
     from . import views
 
     logs = sources.read()

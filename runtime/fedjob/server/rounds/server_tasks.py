@@ -46,7 +46,8 @@ class ServerTasks:
         # Outside the transaction: the files may be large, and sites connect meanwhile.
         journal = dispatcher.folders.open_journal(task.round)
         files = self._write_files(task, key, is_note=rule is None)
-        if dispatcher.limits.verifies_replay:
+        # The initial model is not requested by the workflow.
+        if dispatcher.limits.verifies_replay and not files.kind.once:
             self._verify_replay(files, sites)
         files.restore(journal)
         state = TaskState(key, sites, rule, part_sizes(files.parts))

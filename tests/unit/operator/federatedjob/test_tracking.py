@@ -13,6 +13,7 @@ import pytest
 from fedjob.api import Tracker
 from fedjob.results.sidecar import config
 from fedjob_operator import names
+from fedjob_operator.controllers.federatedjob.manifests.tracker import candidates
 from fedjob_operator.destinations import tracking
 from fedjob_operator.names import SERVER
 from fedjob_operator.resources.observed import stamp
@@ -278,3 +279,10 @@ def test_in_the_image_of_an_earlier_release_the_sidecar_waits_instead_of_crashin
             process.wait(0.1)
         process.terminate()
     assert process.returncode == 1, "a container's first process ignores a signal without a handler"
+
+
+def test_a_plugin_goes_only_to_the_destination_of_that_plugin():
+    places = [destination(name, 1, type="Plugin", plugin=name) for name in ("aim", "comet")]
+    offered = tracking(json.dumps({"destinations": places}))
+    assert [each.name for each in candidates(Tracker(type="Plugin", plugin="aim"), "team-a", offered)] == ["aim"]
+    assert candidates(Tracker(type="Plugin", plugin="aim", destination="comet"), "team-a", offered) == []

@@ -106,6 +106,17 @@ def test_a_deleted_job_is_not_mistaken_for_its_successor(hub, job_file):
     assert not second.status().has_ended
 
 
+def test_following_outlasts_the_end_of_a_watch(hub, job_file, kubelet, monkeypatch):
+    monkeypatch.setattr("fedjob.cluster.jobs._WATCH_SECONDS", 1)
+    job = hub.submit(job_file)
+    following = job.follow()
+    next(following)
+    with pytest.raises(cluster.WaitTimeout):
+        job.wait(2.5)
+    kubelet.end(kubelet.run(SERVER, 1)[0], 0, COMPLETE)
+    assert list(following)[-1].state == "Complete"
+
+
 def test_each_kind_of_mistake_has_its_error(hub, plane, job_file):
     with pytest.raises(cluster.JobNotFound):
         hub.get_job("absent")
