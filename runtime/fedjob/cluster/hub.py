@@ -133,6 +133,8 @@ class Cluster:
         from ..jobfile.job_series import SeriesOptions
         from .control.submission import look_up, submit_series
 
+        if isinstance(seeds, Iterable):
+            raise TypeError(f"submit_series(): seeds is a number of seeds; use vary={{'workflow.seed': {seeds!r}}}")
         options = SeriesOptions([_write_axis(*each) for each in (vary or {}).items()], seeds, baseline)
         if not options:
             raise ValueError("submit_series(): expected vary, seeds or baseline; for one job, call submit()")
@@ -190,7 +192,7 @@ def _read_overrides(fields: Mapping[str, Any] | None, name: str | None, rounds: 
     from ..jobfile.arguments import read_overrides
 
     named = {} if name is None else {"metadata.name": name}
-    return read_overrides({**(fields or {}), **named}, rounds)
+    return [*read_overrides(fields, rounds), *read_overrides(named)]
 
 
 def _list_patterns(patterns: Sequence[str]) -> Sequence[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import asdict, dataclass
 from functools import cached_property
 from pathlib import Path
@@ -23,8 +24,15 @@ class CompleteRun:
 
     @cached_property
     def model(self) -> Any:
-        """The final model as a script receives it: a dict of tensors. Read from the file when it is first used."""
-        return read_values(self.folder / "model.safetensors")
+        """The final model as a script receives it: a dict of tensors. Read from the file when it is first used.
+
+        Raises FileNotFoundError if the job has no global model.
+        """
+        path = self.folder / "model.safetensors"
+        if not path.exists():
+            hint = "this run has no global model; its results may be in site_models, tables or statistics"
+            raise FileNotFoundError(errno.ENOENT, hint, str(path))
+        return read_values(path)
 
     @cached_property
     def best_model(self) -> Any:

@@ -351,6 +351,7 @@ def _options(kind: type[BaseModel], workflow: FileWorkflow) -> BaseModel:
     except ValidationError as e:
         wrong = e.errors()[0]
         field = ".".join(map(str, ("spec.workflow.customOptions", *wrong["loc"])))
-        raise _invalid(field, f"{wrong['msg']} (class Options of {workflow.file})") from e
+        where = "define or import a class Options in" if kind is _NoOptions else "class Options of"
+        raise _invalid(field, f"{wrong['msg']} ({where} {workflow.file})") from e
     except Exception as e:  # from the user's validator
         raise JobFailed(REASON, located(e, workflow.file)) from e

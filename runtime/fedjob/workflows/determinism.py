@@ -23,6 +23,7 @@ _DRAWS = {
     "numpy.random.seed": re.compile(r"numpy\.random\.[a-z]\w+|scipy\.stats\..*\.rvs"),
     "torch.manual_seed": re.compile(r"torch\.(rand(n|int|perm)?(_like)?|normal|bernoulli|multinomial|poisson)"),
 }
+_LOGGING = re.compile(r"print|.*\.(debug|info|warning)")
 _OWN_GENERATOR = ("generator", "random_state")
 _DEFINITIONS = (ast.FunctionDef, ast.ClassDef)
 
@@ -33,7 +34,10 @@ def find_warnings(file: str, code: str, siblings: Mapping[str, str]) -> list[str
     warnings = []
     for path, statements in _select_used(file, trees).items():
         imports = dict(pair for node in ast.walk(trees[path]) for pair in _list_imported(node))
+        logging_lines = _find_logging_lines(trees[path])
         for line, called in sorted(set(_find_varying(statements, imports, frozenset()))):
+            if line in logging_lines:
+                continue
             remedy = "derive values from the round number, as with numpy.random.default_rng([seed, round])"
             warnings.append(
                 f"{path}:{line}: {called}() may differ after a restart, which then changes the model or fails the job; {remedy}"
@@ -58,6 +62,29 @@ def _select_used(file: str, trees: Mapping[str, ast.Module]) -> dict[str, list[a
             pending.remove((path, node))
             used[path].append(node)
             named.update(_list_names(node))
+
+
+def _find_logging_lines(tree: ast.Module) -> set[int]:
+    """Return the lines that only log, or set a variable that only such lines read, as in timing a round."""
+    lines: set[int] = set()
+    for function in (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)):
+        nodes = list(ast.walk(function))
+        if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
+            continue
+        reads = [node for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)]
+        statements = [node for node in nodes if isinstance(node, ast.stmt)]
+        for statement in sorted(statements, key=lambda node: node.lineno, reverse=True):
+            match statement:
+                case ast.Expr(value=ast.Call(func=called)):
+                    only_logs = bool(_LOGGING.fullmatch(ast.unparse(called)))
+                case ast.Assign(targets=[ast.Name(id=name)]):
+                    read_at = {read.lineno for read in reads if read.id == name}
+                    only_logs = bool(read_at) and read_at <= lines
+                case _:
+                    only_logs = False
+            if only_logs:
+                lines.update(range(statement.lineno, (statement.end_lineno or statement.lineno) + 1))
+    return lines
 
 
 def _is_main_guard(node: ast.stmt) -> bool:

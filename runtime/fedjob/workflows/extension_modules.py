@@ -19,7 +19,7 @@ def find_extension_modules(algorithm: Any, files: Iterable[Mapping[str, Any]]) -
 
     files: the globals of the job's files; only packages that they refer to count.
     """
-    found = {}
+    found: dict[str, ModuleType] = {}
     for package in sorted({_name_package(value) for names in files for value in names.values()} - _NEVER):
         modules = _list_modules(package)
         used = (_name_package(value) for module in modules.values() for value in list(vars(module).values()))

@@ -7,15 +7,19 @@ import pytest
 from fedjob.errors import ConfigError
 from fedjob.results.sidecar.config import Destination, environment
 from fedjob.results.trackers.entry_points import open_plugin
+from fedjob.results.trackers.follower import Follower
 from fedjob.results.trackers.plugin import Settings
+from fedjob.results.trackers.source import RunFolder
 from fedjob.results.trackers.target import Target
+from harness.reports import write_run
 
 SETTINGS = Settings("here", "digits", "key")
 MODULE = """
 import fedjob.results.trackers.target
 from fedjob.results.trackers.plugin import Tracker
 class Good(Tracker):
-    write = mark = None
+    write = None
+    def mark(self, run, stream): return {'wrong': None}[self.settings.address]
 """
 ENTRIES = {
     "first": "good = acme_tracker:Good\nbroken = acme_absent:X\nother = json:loads\ntwice = acme_tracker:Good",
@@ -61,3 +65,12 @@ def test_a_plugin_gets_the_hubs_address_and_its_errors_hide_the_token(tmp_path, 
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     assert (Target("good").uri, Target("good").shown("bad s3cret")) == ("https://t.example", "bad ***")
+
+
+@pytest.mark.parametrize(
+    ("address", "error"), [("x", "acme_tracker.py:6: KeyError: 'x'"), ("wrong", "mark() returned None")]
+)
+def test_a_plugins_mistake_is_located(address, error, tmp_path):
+    follower = Follower(RunFolder(write_run(tmp_path / "run", rounds=1, steps=1)), Target("good", address))
+    follower.run()
+    assert follower.progress.error.startswith(error)

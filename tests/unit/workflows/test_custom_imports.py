@@ -14,6 +14,7 @@ from fedjob.cli.commands import app
 from fedjob.errors import JobFailed
 from fedjob.workflows.determinism import find_warnings
 from fedjob.workflows.state_codec import Packer, Unpacker
+from harness.sources import ROOT
 
 HEAD = """from fedjob.workflows.aggregation import combine, mean
 from fedjob.workflows.fedavg import State, start
@@ -167,6 +168,8 @@ def server(peers, state, workflow, options):
         ("import random, numpy\nrandom.Random(1).random(); numpy.random.default_rng(seed=1).random()", None),
         ("import torch\ntorch.randn(1, generator=g)", None),
         ("import random\ndef server():\n for t in r:\n  random.seed(t)\n  yield random.random()", None),
+        ("import time\ndef f():\n t = time.time()\n took = time.time() - t\n log.info('%s', took)", None),
+        ("def f():\n t = time.time()\n print(t)\n return t\nimport time", "time.time"),
         ("def f(random):\n random.random()", None),
     ],
 )
@@ -212,3 +215,17 @@ def test_a_checkpoint_may_name_a_module_that_has_moved():
     packed = Packer({}).pack(Failure("Lost", "gone"), "x")
     packed[1][0] = "fedjob.failure"
     assert Unpacker({}, []).unpack(packed) == Failure("Lost", "gone")
+
+
+def test_the_guides_rule_on_whole_tensors_equals_the_median():
+    page = (ROOT / "docs/guides/data-scientist/workflows/custom.md").read_text(encoding="utf-8")
+    write({"flow.py": next(block for block in page.split("```") if "np.median" in block).removeprefix("python")})
+    model = {"fc.weight": np.zeros((2, 3), np.float32), "steps": np.array(0)}
+
+    def site(step):
+        return lambda given: FLModel(
+            params={k: np.asarray(v + step) for k, v in given.params.items()}, meta={"num_examples": 1}
+        )
+
+    result = testing.run(CustomAggregator(file="flow.py", rounds=2), model, {"a": site(1), "b": site(2), "c": site(9)})
+    assert (result.params["fc.weight"].tolist(), result.params["steps"]) == ([[4] * 3] * 2, 4)

@@ -75,6 +75,8 @@ def check_complete(job: Raw) -> None:
     lacks = f"{job['metadata']['name']} has no {'final model' if has_global_model(job) else 'results'}"
     so_far = f"; for the model of its last round: {call('download', job)} --checkpoint" if has_checkpoint(job) else ""
     end = verdict(job)
+    if end is None and job["spec"].get("suspend"):
+        raise JobStateError(f"{lacks} yet: {line(job)}; resume it with: {call('resume', job)}{so_far}")
     if end is None:
         raise JobStateError(f"{lacks} yet: {line(job)}; wait for it with: {call('status', job)} --wait{so_far}")
     if not end[0]:

@@ -30,7 +30,6 @@ from ..errors import ClusterError, TargetExists
 from ..events import notify, transferring
 from ..jobs import Raw, has_global_model, publishes, trains_per_site
 from ..sites.output_files import SOURCE_FILE
-from ..status.next_steps import call
 from ..volumes.download import fetch, part_of
 from ..volumes.pod_files import Volume
 from . import list_models
@@ -76,8 +75,7 @@ def _prepare_folder(job: Raw, output: Path | None) -> Path:
     check_complete(job)
     folder = output or Path("runs", name_folder(job))
     if folder.suffix.lower() in _FILE_SUFFIXES or folder.is_file():
-        one_file = f"for its tables as one file: {call('report', job)} -o FILE.csv"
-        raise TargetExists(f"{folder}: expected a directory for the results of {job['metadata']['name']}; {one_file}")
+        raise TargetExists(f"{folder}: the results of {job['metadata']['name']} are several files; name a directory")
     folder.mkdir(parents=True, exist_ok=True)
     if folder.name != name_folder(job):
         _reserve(folder, job["metadata"]["uid"])

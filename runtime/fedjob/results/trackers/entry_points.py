@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import traceback
 from importlib.metadata import EntryPoint, entry_points
+from pathlib import Path
 
 from ...errors import ConfigError
 from .plugin import Settings, Tracker
@@ -32,3 +34,11 @@ def open_plugin(name: str, settings: Settings) -> Tracker:
     if not (isinstance(kind, type) and issubclass(kind, Tracker)):
         raise ConfigError(f"{entry.value} is not a subclass of {Tracker.__module__}.Tracker")
     return kind(settings)
+
+
+def locate_error(error: Exception) -> str:
+    """Return an exception with its type, after the line at which fedjob's call to a plugin has failed."""
+    own = Path(__file__).parents[2]
+    frames = (each for each in traceback.extract_tb(error.__traceback__) if not Path(each.filename).is_relative_to(own))
+    place = next((f"{Path(frame.filename).name}:{frame.lineno}: " for frame in frames), "")
+    return f"{place}{type(error).__name__}: {error}"

@@ -10,6 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 from ...api.backoff import backoff_seconds
 from ...api.limits import TRACKER_WAIT_SECONDS
@@ -17,7 +18,8 @@ from ...base.text.formatting import plural
 from ...errors import ConfigError, StateError
 from ...telemetry.records import HISTORY_FILE, METRICS_FILE, STATUS_FILE, LoggedValue, RoundRecord
 from .description import Description, describe, epsilon_of
-from .marks import Diverged, Stream, Tally
+from .entry_points import locate_error
+from .marks import Diverged, Mark, Stream, Tally
 from .points import Epsilon, LoggedPoints, Point, RoundPoints
 from .sink import Busy, Emptied, Sink
 from .source import Replaced, RunFolder, Tail
@@ -55,7 +57,7 @@ class _Reading:
     """One pass over a run's files. ahead: an earlier one, whose revisions of repeated rounds apply."""
 
     def __init__(self, folder: RunFolder, sink: Sink, ahead: _Reading | None = None) -> None:
-        self.tally = Tally(sink.mark)
+        self.tally = Tally(partial(_read_mark, sink))
         self.history = Tail(folder.path / HISTORY_FILE, RoundRecord)
         self.metrics = Tail(folder.path / METRICS_FILE, LoggedValue)
         self._rounds: RoundPoints = RoundPoints(sink.spell, ahead._rounds if ahead else None)
@@ -112,6 +114,8 @@ class Follower(threading.Thread):
     def _fail(self, error: Exception) -> None:
         log.debug("cannot write to %s", self.target.title, exc_info=error)
         text = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
+        if self.target.is_plugin and not isinstance(error, ConfigError | StateError):
+            text = locate_error(error)
         self.progress = replace(self.progress, error=self.target.shown(text or type(error).__name__))
 
     def _report_wait(self, reason: str) -> None:
@@ -196,6 +200,14 @@ class Follower(threading.Thread):
                 count -= write(max(held, key=lambda key: len(held[key])))
         for key in list(held):
             write(key)
+
+
+def _read_mark(sink: Sink, run: str, stream: Stream) -> Mark:
+    """Return a sink's mark. Raises ConfigError if a plugin returns anything else."""
+    mark = sink.mark(run, stream)
+    if not (isinstance(mark, Mark) and all(isinstance(each, int | float) for each in mark)):
+        raise ConfigError(f"mark() returned {mark!r}, expected a Mark of two integers")
+    return mark
 
 
 def _note(reading: _Reading, *, running: bool) -> str:

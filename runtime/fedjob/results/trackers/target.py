@@ -48,6 +48,11 @@ class Target:
         return "W&B" if self.type == "WandB" else self.type
 
     @property
+    def is_plugin(self) -> bool:
+        """Whether another package provides the tracker."""
+        return self.type not in _PACKAGES
+
+    @property
     def uri(self) -> str:
         """MLflow's tracking URI, or a plugin's address."""
         return self.address or os.environ.get(
@@ -56,7 +61,7 @@ class Target:
 
     def check(self) -> None:
         """Raise ConfigError if no attempt to write could succeed. Imports no library."""
-        if self.type not in _PACKAGES:
+        if self.is_plugin:
             find_plugin(self.type)
             return
         package = _PACKAGES[self.type]
@@ -78,7 +83,7 @@ class Target:
 
     def open(self, description: Description, key: str, report_wait: ReportWait) -> Sink:
         """Return the sink of the runs with the ID `key`. Raises Diverged, and the errors of the tracker's library."""
-        if self.type not in _PACKAGES:
+        if self.is_plugin:
             return open_plugin(self.type, Settings(self.uri, self.project or description.job, key))
         if self.type == "MLflow":
             from .mlflow_sink import MlflowSink

@@ -48,4 +48,4 @@ def test_a_repeated_command_continues_a_series(start_operator, admin, kubelet, s
         "digits-seed-1",
     ]
     assert first.raw["status"]["attempt"] == 2
-    assert "has no global model" in fedjob("download", "digits-seed-1-alone", code=3).stderr
+    assert "has no results" in fedjob("download", "digits-seed-1-alone", code=3).stderr
