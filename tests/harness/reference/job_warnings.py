@@ -35,6 +35,8 @@ def find_reasons():
     """Return the reasons that the source passes to a function that warns, as literals or as constants."""
     texts = [path.read_text("utf-8") for path in SOURCES]
     shared = {name: word for text in texts for name, word in _constants(text).items() if "REASON" not in name}
+    for path, text in zip(SOURCES, texts, strict=True):
+        shared |= {f"{path.stem}.{name}": word for name, word in _constants(text).items()}
     found = set(WARNINGS)
     for text in filter(re.compile("[Ww]arn").search, texts):
         constants = shared | _constants(text)
@@ -42,7 +44,8 @@ def find_reasons():
             if isinstance(argument, ast.Constant):
                 found.add(str(argument.value or ""))
             else:
-                found.add(constants.get(ast.unparse(argument).rpartition(".")[2], ""))
+                name = ast.unparse(argument)
+                found.add(constants.get(name) or constants.get(name.rpartition(".")[2], ""))
     return set(filter(_WORD.fullmatch, found))
 
 
