@@ -54,7 +54,9 @@ def test_it_exits_like_its_command_and_leaves_no_process(tmp_path: Path, end: st
 
 def test_sigterm_reaches_the_command(tmp_path: Path, until: Callable[..., Any]) -> None:
     ready = tmp_path / "ready"
-    script = f"signal.signal(15, lambda *_: sys.exit(5)); open({str(ready)!r}, 'w'); time.sleep(600)"
+    # A handler would miss a signal that arrives just before sleep() blocks, or while the file is finalized.
+    wait = f"open({str(ready)!r}, 'w').close(); signal.sigwait([15])"
+    script = f"signal.pthread_sigmask(signal.SIG_BLOCK, [15]); {wait}; sys.exit(5)"
     subreaper = start(str(tmp_path), FAMILY + script)
     until(ready.exists)
     subreaper.terminate()
