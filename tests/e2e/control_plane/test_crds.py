@@ -394,6 +394,7 @@ def in_state(admin: Kube, namespace: str, name: str, spec: Any, **status: Any) -
 )
 def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status: Any) -> None:
     needs = {"Statistics": {"rounds": 1, "options": {"features": [{"name": "age"}]}}, "Custom": {"file": "train.py"}}
+    needs["CustomAggregator"] = needs["Custom"]
     needs["Regression"] = {"rounds": 1, "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}}
     for kind in (find(WORKFLOW) or {})[VARIANTS]:
         workflow = {

@@ -44,10 +44,10 @@ class Claim:
         if done.returncode:
             raise ExecFailed(done.returncode, done.stderr.decode())
 
-    def copy(self, to: Path, job: str = "digits", folder: str = "", most_bytes: int = 1000) -> int:
+    def copy(self, to: Path, job: str = "digits", folder: str = "", most_bytes: int = 1000) -> None:
         """Run the command."""
         asked = site_download.Request(job, to, folder, "", "", most_bytes)
-        return asyncio.run(site_download.copy(self.remote, asked, "outputs"))
+        asyncio.run(site_download.copy(self.remote, asked, "outputs"))
 
 
 @pytest.mark.integration
@@ -66,7 +66,7 @@ def test_the_model_resumes_and_is_verified_and_no_link_is_followed(tmp_path: Pat
         claim.copy(to)
     with pytest.raises(ClusterError, match="no folder of a job digit; it has those of: digits"):
         claim.copy(to, job="digit")
-    assert claim.copy(to, folder="team-a") == 0
+    claim.copy(to, folder="team-a")
     assert ((to / "model.safetensors").read_bytes(), claim.offsets) == (MODEL, [0, 1000])
     assert sorted(path.name for path in (to / "script").rglob("*")) == ["empty 12:00 ü", "loss.csv", "plots"]
     with (claim.folder / "script/a-sparse-file").open("wb") as file:

@@ -112,13 +112,14 @@ def test_the_guide_has_a_row_for_each_purpose_with_its_workflows():
 
 
 SITE_PACKAGES = (
-    "client", "training", "hf", "nvflare", "boosted_trees/site", "differential_privacy/site",
-    "differential_privacy/training", "secure_aggregation/site",
+    "client", "training", "hf", "nvflare", "tabular/boosted_trees/site", "privacy/differential_privacy/site",
+    "privacy/secure_aggregation/site",
 )  # fmt: skip
 
 
 def test_all_warnings_of_fedjob_at_a_site_keep_their_reason():
-    folders = (ROOT / "runtime/fedjob" / name for name in SITE_PACKAGES)
+    folders = [ROOT / "runtime/fedjob" / name for name in SITE_PACKAGES]
+    assert [folder for folder in folders if not any(folder.glob("*.py"))] == []
     sources = "".join(path.read_text() for folder in folders for path in folder.rglob("*.py"))
     assert set(re.findall(r'warn(?:_once)?\(\s*"([A-Z]\w+)"', sources)) - withheld.WARNINGS == set()
     assert set(re.findall(r"[A-Z]\w+", Untrusted.__doc__.partition("reason:")[2])) <= withheld.WARNINGS

@@ -121,7 +121,9 @@ def test_filters_and_int8_read_only_the_noised_update():
     assert len(wire.releases[0].data) < LARGE["w"].nbytes / 3
 
 
-@pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.integration) for name in NOISED])
+# CustomAggregator needs a workflow file; test_custom_imports.py runs it with noise.
+@pytest.mark.integration
+@pytest.mark.parametrize("name", [name for name in NOISED if name != "CustomAggregator"])
 def test_each_allowed_workflow_runs_and_sends_only_noise(name):
     received = []
 
