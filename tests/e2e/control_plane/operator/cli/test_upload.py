@@ -39,7 +39,7 @@ def test_an_adapter_is_uploaded_once_despite_a_cut_and_never_replaced_after_the_
     with Hands(admin, namespace, "writer") as hands, uplink(plane.kubeconfig(SCIENTIST), tmp_path) as link:
         link.cut_at = 5_000_000
         done = fedjob("submit", "job.yaml", "--kubeconfig", str(link.kubeconfig), "-n", namespace, where=False)
-    assert done.stdout.endswith(f"uploaded adapter_model.safetensors with digest {file_digest(weights)}\n")
+    assert done.stdout.splitlines()[1] == f"uploaded adapter_model.safetensors with digest {file_digest(weights)}"
     assert "patients.csv" in done.stderr.splitlines()[0]
     assert "lora/" not in done.stderr.splitlines()[0]
     assert (link.cut_at, len(node.commands), len(hands.pods)) == (None, 2, 1)
