@@ -133,6 +133,8 @@ JOB_RULES = [
     ("spec/model", {"masterWeights": False, "exchange": {"params": "Diff"}}, "model.masterWeights: must be true"),
     ("spec", {**AGGREGATED, "workflow": {"type": "FedOpt", "rounds": 1}, "model": {"masterWeights": False}}, "model.masterWeights: must be true"),
     ("spec/tracking", [{"type": "WandB", "project": "/Shared/a"}], "project: must not be a path unless type is MLflow"),
+    ("spec/tracking", [{"type": "Plugin"}], "plugin must be set for the type Plugin"),
+    ("spec/tracking", [{"type": "MLflow", "plugin": "sqlite"}], "and only for it"),
     ("spec/server/aggregators", 3, "server.aggregators: must be at most the number of sites"),
     ("spec", {**AGGREGATED, "workflow": {"type": "Swarm", "rounds": 1}}, "must be 0 unless the workflow needs only a mean"),
     ("spec", {**AGGREGATED, "workflow": {"type": "FedOpt", "rounds": 1, "options": {"drift": True}}}, "must be 0 with"),
