@@ -127,15 +127,16 @@ def _describe_job(raw: Raw, home: Home, pods: list[Manifest]) -> JobRow:
 
 def _find_obstacle(site_job: Raw, pods: list[Manifest]) -> str:
     """Return why a job's container waits, with the details that the hub is not told."""
-    uid = label(site_job, names.UID_LABEL)
-    own = (pod for pod in pods if label(pod, names.UID_LABEL) == uid)
-    states = (containers.read(pod).own.get("state", {}) for pod in own)
+    states = (containers.read(pod).own.get("state", {}) for pod in _select_pods(site_job, pods))
     return next((state["waiting"]["message"] for state in states if "waiting" in state), "")
 
 
 def _is_pulling(site_job: Raw, pods: list[Manifest]) -> bool:
-    uid = label(site_job, names.UID_LABEL)
-    return any(label(pod, names.UID_LABEL) == uid and statuses.is_being_created(pod) for pod in pods)
+    return any(statuses.is_being_created(pod) for pod in _select_pods(site_job, pods))
+
+
+def _select_pods(site_job: Raw, pods: list[Manifest]) -> list[Manifest]:
+    return [pod for pod in pods if label(pod, names.UID_LABEL) == label(site_job, names.UID_LABEL)]
 
 
 def _render(report: Report, home: Home) -> str:

@@ -132,14 +132,12 @@ def message(job: Submitted) -> str:
 def test_a_script_reaches_what_a_private_authority_vouches_for_once_its_site_has_named_it(
     team: Cluster, send: Callable[[str, str], Submitted], store: str, trusting: None, tmp_path: Path
 ) -> None:
-    """The status reports the missing ConfigMap, then its missing key, and the pod starts by itself once both exist."""
+    """The status reports the missing ConfigMap with its key, and the pod starts by itself once it exists."""
     job = send("trusting", store)
-    until("the missing ConfigMap to be reported", lambda: f'configmap "{BUNDLE}" not found' in message(job))
+    until("the missing ConfigMap to be reported", lambda: f"{BUNDLE} (key ca.crt)" in message(job))
     assert message(job).startswith("MountFailed: ")
     pem = (tmp_path / "ca.crt").read_text()
-    team.admin.create(CONFIG_MAP, TEAM, BUNDLE, data={"company.pem": pem})
-    until("the missing key to be reported", lambda: "non-existent config key: ca.crt" in message(job))
-    team.admin.patch(CONFIG_MAP, TEAM, BUNDLE, {"data": {"ca.crt": pem}})
+    team.admin.create(CONFIG_MAP, TEAM, BUNDLE, data={"ca.crt": pem})
     job.complete()
     assert np.all(load_file(job.run / "model.safetensors")["w"] == ARTIFACT + ROUNDS)
 

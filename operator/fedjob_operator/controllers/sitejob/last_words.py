@@ -6,6 +6,7 @@ rebuilt from what the policy releases; no line of a log is among that. `engine.a
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from posixpath import normpath
 from typing import Final
@@ -37,6 +38,7 @@ _INTERNAL: Final = frozenset({*_SETTINGS, "masking", "noise"})  # users know the
 _OWN_ERRORS: Final = frozenset(vars(errors))
 # Container runtimes and storage drivers can quote the names of data files, and the values of variables.
 _NODE_PROBLEMS: Final = {
+    "ConfigMissing": "a Secret or ConfigMap is missing, or lacks a key",
     "ContainerError": "the container cannot start",
     "MountFailed": "a volume cannot be mounted",
 }
@@ -60,13 +62,28 @@ def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> Observ
 
 
 def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
-    if pod.problem in _NODE_PROBLEMS and level != "Full" and not diagnosis.lacks_config(pod.words):
+    if pod.problem in _NODE_PROBLEMS and level != "Full":
+        if diagnosis.lacks_config(pod.words):
+            return _name_missing_config(pod.words, spec.trainer, policy)
         return endings.find_known_cause(pod.words) or f"{_name_node_problem(pod)}; {_AT_THE_SITE}"
     if pod.problem:
         return pod.words
     has_failed = pod.exit_code and not endings.Exit(pod.exit_code).is_signal
     cause = _describe_failure(pod, spec, policy, level) if has_failed else ""
     return "; ".join(filter(None, (pod.notice, cause)))
+
+
+def _name_missing_config(words: str, trainer: AssignedTrainer, policy: PolicySpec) -> str:
+    """Return the problem with the objects that the kubelet mentions, if the job or the policy has named them."""
+    sources = (each.value_from for each in trainer.env if each.value_from)
+    references = (source.secret_key_ref or source.config_map_key_ref for source in sources)
+    known = [(each.name, each.key) for each in references if each]
+    if bundle := policy.ca_bundle:
+        known.append((bundle.config_map, bundle.key))
+    mentioned = set(re.findall(r"[\w.-]+", words))
+    missing = ", ".join(f"{name} (key {key})" for name, key in known if mentioned & {name, key})
+    problem = _NODE_PROBLEMS["ConfigMissing"]
+    return f"{problem}: {missing}" if missing else f"{problem}; {_AT_THE_SITE}"
 
 
 def _name_node_problem(pod: Pod) -> str:

@@ -74,6 +74,9 @@ _UNINSTALLED: Final = Reason(
     "The site's administrator can install fedjob-site again; in a new namespace, with a new join code.",
 )
 
+_SEE_THE_LOG: Final = (
+    "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`."
+)
 _PODS: Final = {
     **_REFUSED,
     "PodRefused": Reason("The API server rejects the pod.", "See the message from the API server."),
@@ -149,7 +152,7 @@ _PODS: Final = {
     ),
     "Restarting": Reason(
         "The process failed. It is restarted after a back-off while it has restarts left.",
-        "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+        _SEE_THE_LOG,
     ),
     "OOMKilled": Reason(
         "The process exceeded its container's memory limit and was killed. It is restarted after a back-off "
@@ -463,11 +466,11 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "RestartBudgetExhausted": Reason(
                 "The server has no restarts left, as it kept failing without completing a round.",
-                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+                _SEE_THE_LOG,
             ),
             "FailedByRule": Reason(
                 "A rule of spec.failurePolicy failed the job; the message names it.",
-                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+                _SEE_THE_LOG,
             ),
             "RequiredSiteFailed": Reason(
                 "A required site has failed or refused the job.",
@@ -651,15 +654,15 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Succeeded": Reason("The script ended with exit code 0."),
             "RestartBudgetExhausted": Reason(
                 "The script failed and has no restarts left.",
-                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+                _SEE_THE_LOG,
             ),
             "SiteFailedByRule": Reason(
                 "A rule of the job's failurePolicy removed the site from the job; the message names it.",
-                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+                _SEE_THE_LOG,
             ),
             "JobFailedByRule": Reason(
                 "A rule of the job's failurePolicy failed the whole job; the message names it.",
-                "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`.",
+                _SEE_THE_LOG,
             ),
         },
     ),

@@ -370,7 +370,7 @@ def test_a_mount_failure_is_reported_until_the_pod_runs(world: Any) -> None:
         ("container has runAsNonRoot and image will run as root", "ContainerError"),
     ],
 )
-def test_a_missing_secret_is_named(world: Any, words: str, reason: str) -> None:
+def test_a_container_that_cannot_be_created_has_its_reason(world: Any, words: str, reason: str) -> None:
     key = world.submit()
     world.settle()
     world.start_pods()  # the server
@@ -385,7 +385,7 @@ def test_a_missing_secret_is_named(world: Any, words: str, reason: str) -> None:
     world.settle()
     site = world.status(key)["sites"][0]
     assert site["reason"] == reason
-    assert (words in site["message"]) == (reason == "ConfigMissing"), "a runtime may quote files and variables"
+    assert words not in site["message"], "a runtime may quote files and variables"
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,9 @@ from harness.policies import SPEC
 from harness.script_errors import raised
 
 pytestmark = pytest.mark.security
-ASSIGNED = SiteJobSpec.model_validate({**SPEC, "trainer": {**SPEC["trainer"], "files": {"train.py": "main()"}}})
+TOKEN = {"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "tracking", "key": "token"}}}
+TRAINER = {**SPEC["trainer"], "files": {"train.py": "main()"}, "env": [TOKEN]}
+ASSIGNED = SiteJobSpec.model_validate({**SPEC, "trainer": TRAINER})
 
 
 def tell(output, level=None, code=1, *, status=None, is_audited=True):
@@ -68,6 +70,21 @@ def test_the_client_records_the_parts_of_an_exception(tmp_path, ending, kind, te
 )
 def test_no_line_of_a_log_is_told(log, location, full):
     assert (tell(log), tell(log, "Full")) == (location, full)
+
+
+@pytest.mark.parametrize(
+    ("words", "ending"),
+    [
+        ('secret "tracking" not found', ": tracking (key token)"),
+        ("P-0004.csv: couldn't find key token in Secret hospital-a/tracking", ": tracking (key token)"),
+        ('secret "P-0004" not found', "; the site's administrator can read why"),
+    ],
+)
+def test_a_missing_secret_is_told_only_in_the_words_of_the_job(words, ending):
+    waiting = {"name": "client", "state": {"waiting": {"reason": "CreateContainerConfigError", "message": words}}}
+    status = {"phase": "Pending", "containerStatuses": [waiting]}
+    assert tell("", status=status) == f"a Secret or ConfigMap is missing, or lacks a key{ending}"
+    assert words in tell("", "Full", status=status)
 
 
 def test_the_log_of_an_injected_container_is_not_told():
