@@ -40,9 +40,27 @@ Values = dict[str, Any]
 Reply = tuple[Arrays, float | None, Values]  # arrays, examples (None if the app lacks the function), metrics
 
 
-def parse_config(pairs: list[str], server_round: int = 0) -> Values:
+class StrictConfig(ConfigRecord):
+    """Stops an app that asks for a setting which only the ServerApp knows, before it can use a default."""
+
+    unset: tuple[str, ...] = ()
+
+    def __contains__(self, key: object) -> bool:
+        is_given = super().__contains__(key)
+        if not is_given and key not in self.unset:
+            fix = f"pass it with --train-config or --evaluate-config, or --unset {key} if your ServerApp never sends it"
+            sys.exit(f"the app asks for the setting {key!r}; {fix}")
+        return is_given
+
+    def __getitem__(self, key: str) -> Any:
+        if key not in self:
+            raise KeyError(key)
+        return super().__getitem__(key)
+
+
+def parse_config(pairs: list[str] | None, server_round: int = 0) -> Values:
     config = {}
-    for pair in pairs:
+    for pair in pairs or ():
         text = os.path.expandvars(pair).replace("{round}", str(server_round))
         try:
             config |= flatten_dict(tomllib.loads(text))
@@ -62,6 +80,8 @@ def name_arrays(model: Any) -> Arrays:
 
 
 def call(app: ClientApp, context: Context, kind: str, content: RecordDict, group: str = "") -> RecordDict:
+    if kind in ("train", "evaluate"):
+        content.update({name: StrictConfig(dict(record)) for name, record in content.config_records.items()})
     # Without explicit metadata, a Message can be built only inside Flower's runtime.
     metadata = Metadata(context.run_id, kind, 1, context.node_id, "", group, time.time(), ttl=1e9, message_type=kind)
     try:
@@ -197,8 +217,10 @@ def main() -> None:
     parser.add_argument("--initial", help="MODULE:FUNCTION that returns the initial model, or get_parameters")
     parser.add_argument("--no-evaluate", action="store_true", help="never call the app's evaluate function")
     for kind in ("run", "node", "train", "evaluate"):
-        parser.add_argument(f"--{kind}-config", action="extend", nargs="+", default=[], metavar="KEY=VALUE")
+        parser.add_argument(f"--{kind}-config", action="extend", nargs="*", metavar="KEY=VALUE")
+    parser.add_argument("--unset", action="extend", nargs="+", default=[], help="settings that the ServerApp omits")
     options = parser.parse_args()
+    StrictConfig.unset = tuple(options.unset)
 
     client = fedjob.init()
     project = (
@@ -206,6 +228,8 @@ def main() -> None:
     )
     if "clientapp" not in project.get("components", {}):
         raise ValueError(f"{options.pyproject} names no app; set clientapp in [tool.flwr.app.components]")
+    if "serverapp" in project["components"] and options.train_config is None:
+        raise ValueError("the ServerApp does not run; pass its settings with --train-config, which may be empty")
     sys.path.insert(0, str(options.pyproject.resolve().parent))
     app = pkgutil.resolve_name(project["components"]["clientapp"])
     check_support(app)

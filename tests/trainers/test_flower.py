@@ -151,7 +151,11 @@ def test_a_numpy_client_gets_twelve_arrays_in_order(new_app: NewApp, arguments: 
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     ("app", "initial", "argument"),
-    [("apps:numpy_trainer", LIST, "round={round}"), (LINEAR_APP, LINEAR, "--no-evaluate")],
+    [
+        ("apps:numpy_trainer", LIST, "round={round}"),
+        (LINEAR_APP, LINEAR, "--no-evaluate"),
+        ("apps:with_default", LINEAR, "--unset rate --no-evaluate"),
+    ],
 )
 def test_an_app_trains_without_evaluation(new_app: NewApp, app: str, initial: str, argument: str) -> None:
     job = new_app(app, f"--initial {initial} {RATE} {argument}")
@@ -171,6 +175,7 @@ def test_settings_reach_the_app_and_an_emptied_state_stays_empty(new_app: NewApp
 
 ERRORS = {
     "pass it with --train-config": (LINEAR_APP, f"--initial {LINEAR}", ""),
+    "--unset rate": ("apps:with_default", "", ""),
     "pass one TOML pair": (LINEAR_APP, f"--initial {LINEAR} --train-config name=adam", ""),
     "'steps' is unknown": (LINEAR_APP, f"--initial {LINEAR} --run-config steps=1", ""),
     "set workflow.type to one of": (LINEAR_APP, "", "--set workflow.type=SCAFFOLD"),
@@ -193,3 +198,12 @@ def test_what_the_adapter_cannot_do_fails_the_job(new_app: NewApp, message: str)
     job = new_app(app, arguments, sites=[{"name": "a"}])
     job.run(*options.split(), code=1)
     assert message in " ".join(job.output.split())
+
+
+@pytest.mark.nightly
+def test_a_project_with_a_server_app_must_state_its_settings(new_app: NewApp) -> None:
+    job = new_app(LINEAR_APP, f"--initial {LINEAR}", sites=[{"name": "a"}])
+    project = job / "pyproject.toml"
+    project.write_text(project.read_text().replace("clientapp =", 'serverapp = "linear.server:app"\nclientapp ='))
+    job.run(code=1)
+    assert "the ServerApp does not run" in " ".join(job.output.split())

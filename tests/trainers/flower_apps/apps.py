@@ -127,6 +127,12 @@ def report_settings(message, context):
     return Message(RecordDict(content), reply_to=message)
 
 
+def train_with_default(message, context):
+    config = message.content["config"]
+    config["lr"] = config.get("rate", 0.05)
+    return client_app.train(message, context)
+
+
 def drop_arrays(message, _):
     return Message(RecordDict({"metrics": MetricRecord({"num-examples": 1})}), reply_to=message)
 
@@ -140,3 +146,5 @@ masked = build_app(client_app.train, [secaggplus_mod])
 failing = build_app(lambda message, _: Message(Error(0, "no rows"), reply_to=message))
 unweighted = build_app(lambda message, _: Message(message.content, reply_to=message))
 without_arrays = build_app(drop_arrays)
+with_default = build_app(train_with_default)
+with_default.evaluate()(client_app.evaluate)
