@@ -106,28 +106,48 @@ def test_a_round_whose_task_has_changed_in_a_restart_fails_and_can_start_again(n
     assert load_file(job.run("--resume").folder / "model.safetensors")["w"].tolist() == [1]
 
 
-PACKAGE = {
-    "__init__.py": "from .rule import step",
-    "memory.py": "calls = []",
-    "rule.py": """
+PACKAGES = {
+    "acme/__init__.py": "from .rule import step",
+    "acme/rule.py": """
 import os, pathlib, signal
-from fedjob.workflows.aggregation import combine
-from . import memory
-def step(model):
-    memory.calls.append(1)
-    if len(memory.calls) == 3 and not pathlib.Path("killed").exists():
+calls = []
+def step():
+    import acme_memory
+    calls.append(1)
+    acme_memory.total += 10
+    if len(calls) == 3 and not pathlib.Path("killed").exists():
         pathlib.Path("killed").touch()
         os.kill(os.getpid(), signal.SIGKILL)
-    return combine(lambda w: w + len(memory.calls), model)
+    return len(calls) + acme_memory.total
 """,
+    "acme_memory.py": "total = 0",
 }
+LATE_IMPORT = """
+from fedjob.workflows.aggregation import combine
+def aggregate(model, updates, options):
+    import acme
+    step = acme.step()
+    return combine(lambda w: w + step, model)
+"""
 
 
-def test_the_globals_of_an_extension_survive_a_killed_server(fedjob, installed, tmp_path):
-    (installed / "acme").mkdir()
-    for name, text in PACKAGE.items():
-        (installed / "acme" / name).write_text(text)
-    (tmp_path / "rule.py").write_text("import acme\ndef aggregate(model, updates, options): return acme.step(model)")
-    fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]")
+@pytest.mark.parametrize("first_line", ["", pytest.param("import acme", marks=pytest.mark.nightly)])
+def test_the_globals_of_packages_survive_a_killed_server(fedjob, installed, tmp_path, first_line):
+    (installed / "acme").mkdir(exist_ok=True)
+    for name, text in PACKAGES.items():
+        (installed / name).write_text(text)
+    (tmp_path / "rule.py").write_text(first_line + LATE_IMPORT)
+    assert "StateNotSaved" not in fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]")
     assert (tmp_path / "runs/extension-01/killed").exists()
-    assert load_file(tmp_path / "runs/extension-01/model.safetensors")["w"].tolist() == [1 + 2 + 3 + 4 + 5] * 3
+    assert load_file(tmp_path / "runs/extension-01/model.safetensors")["w"].tolist() == [11 + 22 + 33 + 44 + 55] * 3
+
+
+@pytest.mark.nightly
+def test_a_cache_that_cannot_be_saved_is_named_with_its_remedy(fedjob, installed, tmp_path):
+    (installed / "cached.py").write_text("import itertools; ids = itertools.count()")
+    rule = "import cached\ndef aggregate(model, updates, options):\n    next(cached.ids)\n    return model\n"
+    remedy = "STATELESS = ['cached']"
+    for text in (rule, rule + remedy):
+        (tmp_path / "rule.py").write_text(text)
+        output = fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]")
+        assert (remedy in " ".join(output.split())) == (text == rule)

@@ -50,7 +50,7 @@ def list_files(module: Parts) -> tuple[str, str]:
 
 
 def _list_candidates(importer: str, code: str, workflow_file: str) -> Iterator[str]:
-    for module, level in _list_imports(code):
+    for module, level in list_imports(code):
         for root in list_roots(module, level, importer, workflow_file):
             parts = (*root, *module.split("."))
             first = max(len(root), 1) if level else len(root) + 1
@@ -58,7 +58,8 @@ def _list_candidates(importer: str, code: str, workflow_file: str) -> Iterator[s
                 yield from list_files(parts[:depth])
 
 
-def _list_imports(code: str) -> Iterator[tuple[str, int]]:
+def list_imports(code: str) -> Iterator[tuple[str, int]]:
+    """Yield the dotted name and the level of each import, also within functions."""
     try:
         tree = ast.parse(code.removeprefix("\ufeff"))
     except (SyntaxError, ValueError):  # loading the file reports it

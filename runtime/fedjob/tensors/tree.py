@@ -1,6 +1,6 @@
 """Trees of tensors, read block by block and never held in memory as a whole.  PURE
 
-A tree is either a file (`objects.tensor_file.TensorFile`) or lazy: computed from other trees while it is
+A tree is either a file (`TensorFile`) or lazy: computed from other trees while it is
 written. Both have the same interface, `Tree`.
 """
 

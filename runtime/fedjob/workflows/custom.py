@@ -1,7 +1,7 @@
 """A user's own workflow or aggregator: the text of a Python file, made to look like a module of this package.
 
 The file defines `server(peers, state, workflow, options)` or `aggregate(model, updates, options)`, and may define
-`Options`, `State` with `start(model)`, `TASK_KINDS` and `client(peers, options)`.
+`Options`, `State` with `start(model)`, `TASK_KINDS`, `STATELESS` and `client(peers, options)`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ..tensors.safetensors import Layout, difference_between
 from ..tensors.tree import LazyTree, Tree, with_layout
 from . import determinism, fedavg, finite
 from .evaluation import final_evaluation
-from .extension_modules import find_extension_modules
+from .extension_modules import ExtensionModules
 from .peers import ServerPeers, SitePeers, Train
 from .siblings import SIBLINGS, Siblings
 from .state_codec import NotStorable, Packer, Unpacker, as_lazy, rebuilt
@@ -101,14 +101,18 @@ class UserWorkflow:
 
     def start(self, model: Tree) -> Saved:
         """Return the state before the first round. Raises JobFailed."""
-        return self._run().start(as_lazy(model))
+        execution = self._run()
+        with execution.packages.following_imports():
+            return execution.start(as_lazy(model))
 
     def server(self, peers: ServerPeers, s: Saved, w: FileWorkflow) -> Iterator[Saved]:
         """Yield the state after each round, and after the final evaluation if any. Raises JobFailed."""
         for warning in self._warnings[:_MOST_WARNINGS]:
             peers.warn(determinism.REASON, warning)
         if s.round < w.rounds:
-            s = yield from self._run().rounds(peers, s, w)  # from the checkpoint alone, as after a restart
+            execution = self._run()  # from the checkpoint alone, as after a restart
+            with execution.packages.following_imports():
+                s = yield from execution.rounds(peers, s, w)
         yield from final_evaluation(peers, s, w.rounds, w.options)
 
     def client(self, peers: SitePeers) -> None:
@@ -131,19 +135,17 @@ class _Execution:
         self.options = _options(self.parts.get("Options", _NoOptions), workflow)
         self._state = self.parts.get("State", fedavg.State)
         self._variables = Variables(resumable, self.parts, self.options)
-        self._watch_modules()
+        self._watch_siblings()
+        stateless = [*self.parts.get("STATELESS", ()), *self._siblings.list_names()]
+        self.packages = ExtensionModules([code, *siblings.values()], stateless, self._variables.watch)
         self._inputs: dict[str, Any] = {"code": digest}
         self._inputs |= {f"options.{name}": repr(value) for name, value in self._given_options(workflow).items()}
 
-    def _watch_modules(self) -> None:
-        """Keep the globals of the job's other files, and of installed packages that extend fedjob."""
+    def _watch_siblings(self) -> None:
+        """Keep the globals of the job's other files."""
         for name, module in self._siblings.modules.items():
             self._variables.watch(name, module)
         self._siblings.on_import = self._variables.watch
-        algorithm = self.parts.get("server") or self.parts["aggregate"]
-        files = [self.parts, *map(vars, self._siblings.modules.values())]
-        for name, module in find_extension_modules(algorithm, files).items():
-            self._variables.watch(name, module)
 
     def _find_server(self) -> Any:
         """Return the generator of the rounds. One from another file becomes resumable, as those of this file are."""
@@ -219,11 +221,14 @@ class _Execution:
             raise _invalid(place or self._place("start"), f"{e}; keep trees, arrays, numbers or text") from None
         kept, position, stuck = self._variables.changed(frame)
         unstorable = {name: why for name, value in kept.items() if (why := self._variables.why_not(value, name))}
-        lost = [*unstorable.values(), *(f"{name} changes between rounds, outside State" for name in stuck)]
+        lost = [why + self.packages.advise(name) for name, why in unstorable.items()]
+        lost += [f"{name} changes between rounds, outside State" for name in stuck]
         variables = [[name, packer.pack(value, name)] for name, value in kept.items() if name not in unstorable]
         values = {"state": packed, "variables": variables, "position": position, "lost": lost, "inputs": self._inputs}
         if self._siblings.modules:
             values["modules"] = list(self._siblings.modules)
+        if installed := self.packages.names & {name.partition(": ")[0] for name in kept}:
+            values["installed"] = sorted(installed)
         trees = tuple(packer.trees[hasattr(state.model, "layout") :])
         return Saved(round=state.round, model=state.model, fedjob_trees=trees, fedjob_values=values)
 
@@ -232,6 +237,7 @@ class _Execution:
         if lost := values.get("lost"):
             raise JobFailed(REASON, f"{self._file}: cannot resume: {lost[0]}; keep its value in State, and {NEW_RUN}")
         self._siblings.import_again(values.get("modules", ()))
+        self.packages.import_again(values.get("installed", ()))
         unpacker = Unpacker(self.parts, [saved.model, *saved.fedjob_trees] if has_tree else saved.fedjob_trees)
         try:
             model = unpacker.unpack(["tree", 0] if has_tree else Packer({}).pack(saved.model, "model"))
@@ -341,6 +347,8 @@ def _misfits(parts: Mapping[str, Any]) -> Iterator[str]:
         yield "expected State to be a dataclass with the fields round and model"
     if not (isinstance(options, type) and issubclass(options, BaseModel)):
         yield "expected Options to be a subclass of pydantic.BaseModel"
+    if not isinstance(parts.get("STATELESS", ()), list | tuple | set):
+        yield "expected STATELESS to be a list of package names"
     if not isinstance(parts.get("TASK_KINDS", {}), Mapping):
         yield "expected TASK_KINDS to be a result of fedjob.model.task_kinds.table"
 

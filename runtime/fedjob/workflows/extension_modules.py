@@ -1,45 +1,108 @@
-"""The installed modules that are part of a custom workflow, so that their globals are its state.  PURE
+"""The installed modules that a custom workflow uses, whose globals are part of its state.
 
-General libraries are left out. Their globals are caches and flags of one process, which a restart must not restore.
+Any package may hold an algorithm's state, so each one counts unless it is known to be stateless.
 """
 
 from __future__ import annotations
 
+import importlib
 import sys
-from collections.abc import Iterable, Mapping
-from functools import partial
-from types import FunctionType, MethodType, ModuleType
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from types import ModuleType
 
-_NEVER = sys.stdlib_module_names | {"fedjob", "numpy", "pydantic", "__main__"}
+from ..base.sibling_files import list_imports
+
+# Their globals are caches and flags of one process, which a restart must not restore.
+_STATELESS = sys.stdlib_module_names | {
+    "__main__", "blake3", "click", "cryptography", "fedjob", "flax", "google", "grpc", "jax", "joblib", "keras",
+    "loguru", "matplotlib", "ml_dtypes", "mlflow", "mpmath", "networkx", "numba", "numpy", "optax", "pandas", "peft",
+    "polars", "prometheus_client", "pyarrow", "pydantic", "pydantic_core", "pytest", "requests", "rich", "safetensors",
+    "scipy", "six", "sklearn", "statsmodels", "sympy", "tensorflow", "torch", "tqdm", "transformers",
+    "typing_extensions", "wandb", "xgboost", "yaml",
+}  # fmt: skip
 
 
-def find_extension_modules(algorithm: Any, files: Iterable[Mapping[str, Any]]) -> dict[str, ModuleType]:
-    """Return the loaded modules of the package that defines the algorithm, and of those that import fedjob.
+class ExtensionModules:
+    """Passes each module that the sources import, directly or not, to `watch` before the workflow can change it.
 
-    files: the globals of the job's files; only packages that they refer to count.
+    names: the modules that it has passed.
     """
-    found: dict[str, ModuleType] = {}
-    for package in sorted({_name_package(value) for names in files for value in names.values()} - _NEVER):
-        modules = _list_modules(package)
-        used = (_name_package(value) for module in modules.values() for value in list(vars(module).values()))
-        if package == _name_package(algorithm) or "fedjob" in used:
-            found |= modules
-    return found
+
+    def __init__(
+        self, sources: Iterable[str], stateless: Iterable[str], watch: Callable[[str, ModuleType], None]
+    ) -> None:
+        self._stateless = _STATELESS.union(stateless)
+        self._packages = {package for source in sources for package in _list_packages(source)} - self._stateless
+        self._watch = watch
+        self._open_imports = 0
+        self.names: set[str] = set()
+        self._watch_loaded()
+
+    def import_again(self, names: Sequence[str]) -> None:
+        """Import the modules that an earlier execution had, as far as they still exist."""
+        self._packages |= {name.partition(".")[0] for name in names} - self._stateless
+        for name in names:
+            with suppress(ModuleNotFoundError):
+                importlib.import_module(name)
+        self._watch_loaded()
+
+    def advise(self, variable: str) -> str:
+        """Return a remark on a variable that cannot be saved; "" unless it belongs to a package."""
+        module, is_global, _ = variable.partition(": ")
+        if not is_global or module not in self.names:
+            return ""
+        return f" (if it is only a cache, set STATELESS = [{module.partition('.')[0]!r}])"
+
+    @contextmanager
+    def following_imports(self) -> Iterator[None]:
+        """Also notice the modules that functions import while they run."""
+        sys.meta_path.insert(0, self)
+        try:
+            yield
+        finally:
+            sys.meta_path.remove(self)
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        """Return the spec that Python would find, with a loader that reports the end of the import."""
+        if not self._is_wanted(name):
+            return None
+        finders = (each for each in sys.meta_path if not isinstance(each, ExtensionModules))
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in finders)), None)
+        if spec is not None and isinstance(spec.loader, SourceFileLoader):
+            vars(spec.loader)["exec_module"] = partial(self._execute, spec.loader)
+        return spec
+
+    def _execute(self, loader: SourceFileLoader, module: ModuleType) -> None:
+        del vars(loader)["exec_module"]
+        self._open_imports += 1
+        try:
+            loader.exec_module(module)
+        finally:
+            self._open_imports -= 1
+        if not self._open_imports:  # until then, modules may still fill each other's registries
+            self._watch_loaded()
+
+    def _is_wanted(self, name: str) -> bool:
+        return name not in self.names and name.partition(".")[0] in self._packages
+
+    def _watch_loaded(self) -> None:
+        while found := {name: each for name, each in sys.modules.copy().items() if each and self._is_wanted(name)}:
+            self.names |= found.keys()
+            for name, module in found.items():
+                self._packages |= _list_packages(_read_source(module)) - self._stateless
+                self._watch(name, module)
 
 
-def _list_modules(package: str) -> dict[str, ModuleType]:
-    """Return a package's loaded modules. The job's own files have no spec."""
-    loaded = ((name, module) for name, module in sys.modules.copy().items() if name.partition(".")[0] == package)
-    return {name: module for name, module in loaded if type(module) is ModuleType and module.__spec__}
+def _read_source(module: ModuleType) -> str:
+    """Return a module's text; "" if it is compiled or generated."""
+    with suppress(AttributeError, ImportError, KeyError):
+        return str(vars(module)["__loader__"].get_source(module.__name__) or "")
+    return ""
 
 
-def _name_package(value: Any) -> str:
-    """Return the package that a value comes from, without waking a lazy proxy."""
-    kind = type(value)
-    if kind is partial:
-        return _name_package(value.func)
-    if kind is ModuleType:
-        return str(value.__name__).partition(".")[0]
-    definition = value if issubclass(kind, FunctionType | MethodType | type) else kind
-    return str(getattr(definition, "__module__", "builtins")).partition(".")[0]
+@cache
+def _list_packages(source: str) -> frozenset[str]:
+    return frozenset(name.partition(".")[0] for name, level in list_imports(source) if not level)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import itertools
 import pickle
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -19,7 +20,7 @@ def take_fingerprint(value: Any, names: Mapping[str, Any]) -> Any:
     """Return something that compares equal, within this process, for as long as the value stays the same."""
     try:
         return _Fingerprint(names).pack(value, "")
-    except NotStorable:  # it contains itself
+    except Exception:  # noqa: BLE001 - it contains itself, or is a package's proxy that raises on any access
         return [_Identity(value), _hash_state(value)]
 
 
@@ -28,6 +29,8 @@ class _Fingerprint(Packer):
 
     def _packed(self, value: Any, place: str, part: Callable[..., Any]) -> list[Any]:
         is_at_rest = isinstance(value, io.IOBase) and (value.closed or not value.readable())  # such as a log file
+        if isinstance(value, itertools.count):  # many packages number their objects with one
+            return [_Identity(value), repr(value)]
         if isinstance(value, Iterator) and not is_at_rest:
             return [object()]  # it may have advanced
         with suppress(NotStorable):

@@ -39,6 +39,12 @@ class Siblings:
             if self._exists(parts := tuple(name.split("/")[1:])):
                 self._load(parts)
 
+    def list_names(self) -> list[str]:
+        """Return the top-level names under which the job's files hide installed packages."""
+        folder = self._workflow_file.rpartition("/")[0]
+        paths = (path.removeprefix(f"{folder}/") for path in self._files)
+        return [path.partition("/")[0].removesuffix(".py") for path in paths]
+
     def _connect(self, module: ModuleType, file: str) -> None:
         vars(module)[SIBLINGS] = self.modules
         vars(module)["__builtins__"] = {**vars(builtins), "__import__": partial(self._import, file)}

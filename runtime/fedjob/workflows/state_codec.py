@@ -154,6 +154,8 @@ def _pack_pairs(values: Mapping[Any, Any], pack_part: _PackPart) -> list[Any]:
 
 def _attributes(value: Any, *, own: bool) -> dict[str, Any] | None:
     """Return all that an object consists of; None if that is unknown. own: the user's files name its class."""
+    if isinstance(value, type):
+        return None
     if isinstance(value, BaseModel):
         return dict(value)
     if is_dataclass(value):

@@ -155,6 +155,8 @@ class Variables:
         restored = [name for name in values if name in setters and name not in changes]
         for name in restored:
             setters[name](values[name])
+            if ": " in name:  # `start` may have changed an installed module before this execution first saw it
+                self._first.pop(name, None)
         for name in values.keys() - setters.keys():  # a `global` statement has created it in a round
             if (found := _GLOBAL.fullmatch(name)) and found["module"] in self._modules:
                 self._modules[found["module"]].setdefault(found["name"], values[name])
