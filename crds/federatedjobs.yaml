@@ -1883,6 +1883,76 @@ spec:
                     description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
                     type: string
                     maxLength: 200
+                  scope:
+                    description: 'The jobs that a site can approve at once. `--vary`, `--seeds` and `--baseline` fill it in. Default: each job
+                      needs its own approval.'
+                    type: object
+                    required:
+                    - maxJobs
+                    properties:
+                      maxJobs:
+                        description: Number of jobs that one approval allows, including baselines.
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 512
+                      vary:
+                        description: 'Fields that may differ. Default: none.'
+                        type: array
+                        maxItems: 16
+                        items:
+                          description: A field that differs between the jobs of a study, with a list of values or a numeric range.
+                          type: object
+                          required:
+                          - field
+                          properties:
+                            field:
+                              description: 'Path of the field. Allowed: trainer.env.NAME, trainer.command[N], workflow.seed, workflow.rounds,
+                                workflow.type, workflow.options.NAME, workflow.customOptions.NAME or privacy.differential.epsilon.'
+                              type: string
+                              maxLength: 160
+                              pattern: ^(trainer\.env\.[A-Za-z_][A-Za-z0-9_]*|trainer\.command\[[1-9][0-9]{0,2}\]|workflow\.(seed|rounds|type)|workflow\.(options|customOptions)\.[A-Za-z0-9_]+|privacy\.differential\.epsilon)$
+                            values:
+                              description: Allowed values, as strings.
+                              type: array
+                              minItems: 1
+                              maxItems: 256
+                              items:
+                                type: string
+                                maxLength: 128
+                              x-kubernetes-list-type: atomic
+                            min:
+                              description: Lowest allowed number.
+                              type: number
+                              minimum: -1.0e+18
+                              maximum: 1.0e+18
+                            max:
+                              description: Highest allowed number.
+                              type: number
+                              minimum: -1.0e+18
+                              maximum: 1.0e+18
+                          x-kubernetes-validations:
+                          - rule: 'has(self.values) ? !has(self.min) && !has(self.max) : has(self.min) && has(self.max) && self.min <= self.max'
+                            message: must set either values, or min and max with min <= max
+                        x-kubernetes-list-type: atomic
+                      baseline:
+                        description: 'Whether the jobs of `--baseline` are covered too. Default: false.'
+                        type: boolean
+                      validUntil:
+                        description: 'End of the approval, at most a year after it is given. Default: after 30 days. Allowed: an RFC 3339 time,
+                          such as 2026-01-31T12:00:00Z.'
+                        type: string
+                        minLength: 20
+                        maxLength: 35
+                        pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                        format: date-time
+                      imageDigest:
+                        description: 'Digest that the image''s tag stands for. Sites run this digest under a study approval. `fedjob submit` looks
+                          it up; an image with a digest needs none. Allowed: sha256: followed by 64 hexadecimal digits.'
+                        type: string
+                        minLength: 71
+                        maxLength: 71
+                        pattern: ^sha256:[0-9a-f]{64}$
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites.filter(site, !site.?evaluateOnly.orValue(false)))'
               message: 'workflow.quorum: must be at most the number of sites that train'
@@ -3046,14 +3116,17 @@ spec:
             == [oldSelf.spec.?privacy.?differential.?stepsPerRound] && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon]
             && [self.spec.?privacy.?differential.?calibration.?rounds] == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title]
             == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose] == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference]
-            == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})]
-            == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'',
-            ''train.py''])] && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType]
-            == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)]
-            && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory]
-            && [self.spec.?server.?summation.orValue(''Parallel'')] == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
-            == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')] && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})]
-            && (!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?study.?scope.?maxJobs] == [oldSelf.spec.?study.?scope.?maxJobs] && [self.spec.?study.?scope.?vary]
+            == [oldSelf.spec.?study.?scope.?vary] && [self.spec.?study.?scope.?baseline] == [oldSelf.spec.?study.?scope.?baseline] && [self.spec.?study.?scope.?validUntil]
+            == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?imageDigest] == [oldSelf.spec.?study.?scope.?imageDigest]
+            && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
+            && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
+            && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
+            && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)]
+            == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
+            == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
+            && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
+            && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''')
             in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
             ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})] == [oldSelf.spec.?trainer.?resources.?limits.orValue({})]

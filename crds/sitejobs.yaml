@@ -168,6 +168,76 @@ spec:
                     description: 'Ethics approval or other legal basis, such as a committee''s name and file number. Default: none.'
                     type: string
                     maxLength: 200
+                  scope:
+                    description: 'The jobs that a site can approve at once. `--vary`, `--seeds` and `--baseline` fill it in. Default: each job
+                      needs its own approval.'
+                    type: object
+                    required:
+                    - maxJobs
+                    properties:
+                      maxJobs:
+                        description: Number of jobs that one approval allows, including baselines.
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 512
+                      vary:
+                        description: 'Fields that may differ. Default: none.'
+                        type: array
+                        maxItems: 16
+                        items:
+                          description: A field that differs between the jobs of a study, with a list of values or a numeric range.
+                          type: object
+                          required:
+                          - field
+                          properties:
+                            field:
+                              description: 'Path of the field. Allowed: trainer.env.NAME, trainer.command[N], workflow.seed, workflow.rounds,
+                                workflow.type, workflow.options.NAME, workflow.customOptions.NAME or privacy.differential.epsilon.'
+                              type: string
+                              maxLength: 160
+                              pattern: ^(trainer\.env\.[A-Za-z_][A-Za-z0-9_]*|trainer\.command\[[1-9][0-9]{0,2}\]|workflow\.(seed|rounds|type)|workflow\.(options|customOptions)\.[A-Za-z0-9_]+|privacy\.differential\.epsilon)$
+                            values:
+                              description: Allowed values, as strings.
+                              type: array
+                              minItems: 1
+                              maxItems: 256
+                              items:
+                                type: string
+                                maxLength: 128
+                              x-kubernetes-list-type: atomic
+                            min:
+                              description: Lowest allowed number.
+                              type: number
+                              minimum: -1.0e+18
+                              maximum: 1.0e+18
+                            max:
+                              description: Highest allowed number.
+                              type: number
+                              minimum: -1.0e+18
+                              maximum: 1.0e+18
+                          x-kubernetes-validations:
+                          - rule: 'has(self.values) ? !has(self.min) && !has(self.max) : has(self.min) && has(self.max) && self.min <= self.max'
+                            message: must set either values, or min and max with min <= max
+                        x-kubernetes-list-type: atomic
+                      baseline:
+                        description: 'Whether the jobs of `--baseline` are covered too. Default: false.'
+                        type: boolean
+                      validUntil:
+                        description: 'End of the approval, at most a year after it is given. Default: after 30 days. Allowed: an RFC 3339 time,
+                          such as 2026-01-31T12:00:00Z.'
+                        type: string
+                        minLength: 20
+                        maxLength: 35
+                        pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                        format: date-time
+                      imageDigest:
+                        description: 'Digest that the image''s tag stands for. Sites run this digest under a study approval. `fedjob submit` looks
+                          it up; an image with a digest needs none. Allowed: sha256: followed by 64 hexadecimal digits.'
+                        type: string
+                        minLength: 71
+                        maxLength: 71
+                        pattern: ^sha256:[0-9a-f]{64}$
               workflow:
                 description: Algorithm of the job.
                 type: object
@@ -1608,8 +1678,19 @@ spec:
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   approved:
-                    description: Whether the job is accepted because of spec.approval.
+                    description: Whether the job is accepted because of a person's approval.
                     type: boolean
+                  study:
+                    description: 'ID of the study approval that covers the job, if any. Allowed: lower-case letters, digits and ''-'', starting
+                      and ending with a letter or digit.'
+                    type: string
+                    minLength: 1
+                    maxLength: 63
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  by:
+                    description: Who approved that study.
+                    type: string
+                    maxLength: 253
               signedBy:
                 description: Who asks for the job, if the matching rule has from.issuers and so has verified it.
                 type: object

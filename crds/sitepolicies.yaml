@@ -1007,6 +1007,12 @@ spec:
                       - Manual
                       - Automatic
                       default: Manual
+                    studyApproval:
+                      description: 'Whether a person may approve all jobs of a study at once (spec.study.scope). Default: Allow.'
+                      type: string
+                      enum:
+                      - Allow
+                      - Forbid
                     validUntil:
                       description: 'Expiry time of the rule. Default: never. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                       type: string

@@ -27,6 +27,7 @@ from .engine.controller import Controllers, Signer
 from .engine.histories import Histories
 from .engine.ledgers import Ledgers
 from .engine.reconcile import Reconciler
+from .engine.studies import Studies
 from .engine.workqueue import WorkQueue
 from .kube import children_check, client_counts
 from .kube.access_check import AccessCheck
@@ -151,9 +152,10 @@ class Replica:
         self._listed = True
         log.info("initial list complete; reconciling", extra=self.store.sizes())
         ledgers = Ledgers(self.cluster, self.store, self.queue.add)
+        studies = Studies(self.cluster, self.store, self.queue.add)
         reconciler = Reconciler(
             self.cluster, self.store, self.queue, self.settings, self.metrics, program.controllers, program.signer,
-            self.access.doubt, self._audit, ledgers, Histories(self.cluster, self.store),
+            self.access.doubt, self._audit, ledgers, Histories(self.cluster, self.store), studies,
         )  # fmt: skip
 
         async def one_pass(key: Key) -> None:
@@ -172,7 +174,7 @@ class Replica:
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
-            *((self._audit.run(), ledgers.follow()) if SITE in program.controllers else ()),
+            *((self._audit.run(), ledgers.follow(), studies.follow()) if SITE in program.controllers else ()),
             *((client_counts.read_for_ever(self.store, self.queue.add),) if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),

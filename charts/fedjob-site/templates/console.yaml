@@ -3,6 +3,7 @@
 {{- $rules := list
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitejobs") "verbs" (list "list" "watch" "patch"))
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitepolicies") "resourceNames" (list "default") "verbs" (list "get"))
+  (dict "apiGroups" (list "") "resources" (list "configmaps") "resourceNames" (list "fj-studies") "verbs" (list "patch"))
   (dict "apiGroups" (list "") "resources" (list "configmaps") "verbs" (list "list")) }}
 {{- $pull := include "fedjob-site.pull" . | fromJson }}
 {{- include "fedjob.consoleObjects" (dict

@@ -62,7 +62,7 @@ subjects:
 {{- end }}
 {{- with .Values.rbac.approvers }}
 ---
-# Approvers set spec.approval of a SiteJob and read the policy, but cannot change it.
+# Approvers decide on SiteJobs and studies, and read the policy, but cannot change it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -73,6 +73,7 @@ rules:
   - {apiGroups: [fedjob.dev], resources: [sitejobs], verbs: [get, list, watch, patch]}
   - {apiGroups: [fedjob.dev], resources: [sitepolicies], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [configmaps], verbs: [list]}  # the history and the audit log
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [fj-studies], verbs: [patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -159,6 +159,14 @@ def _environment(path: str) -> dict[str, tuple[Rule, ...]]:
     }
 
 
+_STUDY: Final[Mapping[str, tuple[Rule, ...]]] = {
+    "study.scope.vary[]": (
+        Rule(
+            "has(self.values) ? !has(self.min) && !has(self.max) : has(self.min) && has(self.max) && self.min <= self.max",
+            "must set either values, or min and max with min <= max",
+        ),
+    ),
+}
 _TRAINER: Final[Mapping[str, tuple[Rule, ...]]] = {
     "trainer.files": (
         Rule(
@@ -518,6 +526,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),
     **_below("spec", _TRAINER),
+    **_below("spec", _STUDY),
     **_below("spec.failurePolicy", _FAILURES),
     "spec.trainer": (
         Rule(
@@ -614,6 +623,7 @@ SITE_JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
     ),
     **_below("spec", _WORKFLOW),
     **_below("spec", _TRAINER),
+    **_below("spec", _STUDY),
     **_below("spec.restarts", _FAILURES),
     "spec.privacy.differential": _DIFFERENTIAL,
 }

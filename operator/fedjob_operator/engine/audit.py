@@ -19,7 +19,7 @@ from fedjob.api.limits import AUDIT_BACKLOG
 from .. import names
 from ..controllers.audit import segments, sightings, status
 from ..controllers.audit.recorded import key_of
-from ..controllers.audit.sightings import DeletionSighting, LedgerSighting
+from ..controllers.audit.sightings import DeletionSighting, LedgerSighting, StudySighting
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.cluster import Cluster
 from ..kube.lease import LeadershipLost
@@ -69,7 +69,7 @@ class AuditLogs:
                 await asyncio.gather(*(writer.flush() for writer in working))
 
     def look(self, namespace: str) -> None:
-        """Queue the policy and the ledger of a namespace if they have changed."""
+        """Queue the policy, the ledger and the studies of a namespace if they have changed."""
         self._log(namespace).look()
 
     def gone(self, key: Key) -> None:
@@ -151,6 +151,7 @@ class _SiteLog:
         self._policy = marks[segments.name_of(max(numbers))] if numbers else ""  # the version that was queued last
         self._policy_seen = 0  # its resourceVersion
         self._ledger_seen = ""  # the hash of its last entry
+        self._studies_seen = ""  # the version of their register
         self._jobs: dict[str, _Job] = {}
         self._held: dict[int, str] = {}  # names of SiteJobs whose start waits, by the serial of their sighting
         self._skipped: set[str] = set()  # names of SiteJobs whose sighting found no room
@@ -169,7 +170,7 @@ class _SiteLog:
         return not (self.writer.trouble or self.writer.full)
 
     def look(self) -> None:
-        """Queue the policy and the ledger if they have changed."""
+        """Queue the policy, the ledger and the studies if they have changed."""
         if self._namespace in self._store.forbidden or not self._has_room:  # an unreadable policy is not deleted
             return
         place = names.SITE_POLICY.name, self._namespace, POLICY_NAME
@@ -184,6 +185,10 @@ class _SiteLog:
         if entries and entries[-1].hash != self._ledger_seen:
             self.writer.add(LedgerSighting(entries))
             self._ledger_seen = entries[-1].hash
+        studies = self._store.studies.get(self._namespace)
+        if studies is not None and studies.approvals and studies.version != self._studies_seen:
+            self.writer.add(StudySighting(studies.approvals))
+            self._studies_seen = studies.version
 
     def look_closely(self) -> None:
         """Look, and also queue the deletions of SiteJobs that only an earlier leader has recorded."""
@@ -237,6 +242,7 @@ class _SiteLog:
     def on_gap(self) -> None:
         """Queue the present state again."""
         self._policy, self._policy_seen, self._ledger_seen = _UNKNOWN, 0, ""
+        self._studies_seen = ""
         self.look()
         for name, job in self._jobs.items():
             job.signature = None

@@ -39,6 +39,7 @@ from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
 from .histories import Histories
 from .ledgers import Ledgers
+from .studies import Studies
 from .workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
@@ -79,6 +80,7 @@ class Reconciler:
     audit: AuditLogs
     ledgers: Ledgers
     histories: Histories
+    studies: Studies
     _advanced: set[Key] = field(default_factory=set)  # keys whose current reconcile has changed something
     _fresh: set[Key] = field(default_factory=set)  # keys whose first status we wrote, so that no certificate exists yet
 
@@ -158,6 +160,8 @@ class Reconciler:
         """Return the snapshot of a key. Reads the Secret of its certificate if this process has not done so yet."""
         controller = self.controllers[key.controller]
         seen = controller.observe(key)
+        if isinstance(seen, ObservedSite):
+            seen = await self.studies.complete(seen)
         return seen if seen is None else await self._with_certificate(key, await controller.complete(seen))
 
     async def _with_certificate(self, key: Key, seen: Any) -> Any:
@@ -214,6 +218,9 @@ class Reconciler:
         await self._delete_all(key, plan)
         if plan.charge is not None and isinstance(seen, ObservedSite):
             await self.ledgers.charge(seen, plan.charge)
+        if plan.studies is not None:
+            await self.studies.write(key.namespace, plan.studies)
+            self.queue.add(key)
         if plan.record is not None:
             await self._write_record(key, plan.record)
         return unchanged

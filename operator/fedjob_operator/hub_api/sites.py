@@ -333,6 +333,8 @@ def _digest(job: SiteJob, features: Collection[str]) -> str:
         digest = names.digest(f"{digest} unnamed", 64)
     if job.described and link.STUDY not in features:
         digest = names.digest(f"{digest} undescribed", 64)
+    if job.scoped and link.STUDY_SCOPE not in features:
+        digest = names.digest(f"{digest} unscoped", 64)
     return digest
 
 

@@ -23,6 +23,7 @@ from typing import TypeVar
 
 from fedjob.api.v1alpha1.adoption import awaited_claim, job_uid
 from fedjob.telemetry.site_record import SiteRecord
+from fedjob.trust.approvals.register import Register
 
 from .. import names
 from ..names import Kind
@@ -122,6 +123,7 @@ class Store:
     _deleted_pods: dict[str, tuple[Pod, ...]] = field(default_factory=dict)
     certificates: dict[tuple[str, str], Certificate] = field(default_factory=dict)
     site_keys: dict[str, SiteKey] = field(default_factory=dict)  # by namespace
+    studies: dict[str, Register] = field(default_factory=dict)  # by namespace
     ledgers: dict[str, Ledger] = field(default_factory=dict)  # by namespace, if its policy has budgets
     scraped: dict[str, SiteRecord] = field(default_factory=dict)  # by UID of a client's pod
     # UID of a Job without pods, or of a pod without its volumes: the reason, which only events tell.
@@ -226,6 +228,11 @@ class Store:
     def new_ledger(self, space: str, ledger: Ledger) -> tuple[Key, ...]:
         """Store the ledger of a namespace. Return the keys to reconcile."""
         self.ledgers[space] = ledger
+        return self._site_job_keys(space)
+
+    def new_studies(self, space: str, register: Register) -> tuple[Key, ...]:
+        """Store the approved studies of a namespace. Return the keys to reconcile."""
+        self.studies[space] = register
         return self._site_job_keys(space)
 
     def add_foreign(self, key: Key, kind: str, raw: Raw) -> None:
@@ -406,6 +413,7 @@ class Store:
             children=self._children(mine, raw["metadata"]["uid"]),
             certificate=self.certificates.get((key.namespace, key.name)),
             ledger=self.ledgers.get(key.namespace),
+            studies=self.studies.get(key.namespace),
             scraped=tuple(self.scraped[pod.uid] for pod in self._records(Pod, mine) if pod.uid in self.scraped),
             last_error=self.last_error.get(key, ""),
         )

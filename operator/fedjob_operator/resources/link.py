@@ -25,7 +25,8 @@ MOST_JOBS = 2048  # in one message
 SUBMITTER = "Submitter"  # a feature: the site takes spec.submitter
 DELIVER_MODEL = "DeliverModel"  # and spec.deliverModel
 STUDY = "Study"  # and spec.study
-FEATURES = (SUBMITTER, DELIVER_MODEL, STUDY)
+STUDY_SCOPE = "StudyScope"  # and spec.study.scope
+FEATURES = (SUBMITTER, DELIVER_MODEL, STUDY, STUDY_SCOPE)
 
 Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
@@ -209,4 +210,6 @@ def assignment(
     unsent = {"approval", *(field for feature, field in optional.items() if feature not in features)}
     plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
     plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
+    if STUDY_SCOPE not in features:  # such a site asks for each job
+        plain.get("study", {}).pop("scope", None)
     return Assignment(name=name, digest=digest, spec=plain, complete=complete, ended=ended)

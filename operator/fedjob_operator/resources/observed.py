@@ -39,6 +39,8 @@ from .standing import Standing
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
 if TYPE_CHECKING:
+    from fedjob.trust.approvals.register import Register
+
     from .ledger import Ledger
 
 Raw = Mapping[str, Any]
@@ -292,6 +294,7 @@ class SiteJob:
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
     job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter. described: and a study.
+    scoped: that study has a scope.
     attempt, suspended: in its spec.
     """
 
@@ -314,6 +317,7 @@ class SiteJob:
     usage: Usage = NOTHING_USED
     named: bool = False
     described: bool = False
+    scoped: bool = False
     earlier_rounds: int = 0
     attempt: int = 1
     denied: bool = False
@@ -417,6 +421,7 @@ class ObservedSite:
     decided_by: Raw | None = None  # see `sitejob.policy.decided_by`
     signed_by: Raw | None = None  # see `sitejob.policy.signed_by`
     ledger: Ledger | None = None  # None without budgets, and until it has been read
+    studies: Register | None = None  # None until a job of the site has had a study with a scope
     cost: Raw | None = None  # see `sitejob.policy.cost`
     scraped: tuple[site_record.SiteRecord, ...] = ()  # from its running pods
     is_audited: bool = True  # False while the audit log cannot record what the status tells the hub
@@ -805,6 +810,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         usage=read_usage(raw),
         named="submitter" in spec,
         described="study" in spec,
+        scoped="scope" in (spec.get("study") or {}),
         earlier_rounds=int(job.get("earlierRounds") or 0),
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),

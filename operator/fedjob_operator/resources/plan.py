@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
+from fedjob.trust.approvals.register import Register
 from fedjob.trust.policy.budgets import Quote
 
 Manifest = dict[str, Any]
@@ -118,6 +119,7 @@ class Plan:
 
     status: all fields that the operator owns, None for no change. again: maximum seconds until the next reconcile.
     charge: to store in the site's ledger. A plan with one starts nothing; the next finds it there.
+    studies: the site's register with this job counted, which is stored likewise.
     new_status: replaces the whole status, with the fields of all managers. record: metadata to apply to the job's claim.
     must_delete: the deletions withdraw access to data, so they happen also if the status cannot be written.
     """
@@ -133,6 +135,7 @@ class Plan:
     new_status: Manifest | None = None
     record: Manifest | None = None
     must_delete: bool = False
+    studies: Register | None = None
 
 
 NOTHING = Plan()

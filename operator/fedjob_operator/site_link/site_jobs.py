@@ -32,6 +32,7 @@ _LEAST_WAIT_SECONDS = 0.5
 _AGAIN_SECONDS = 30.0  # after there was no room for an assignment, or the API server has refused it
 _RETRY_SECONDS = 2.0  # after the API server has failed
 _PAUSE_SECONDS = 0.1  # between two replies, should the hub repeat itself
+_INFORMATIVE = ("spec.submitter", "spec.deliverModel", "spec.study", "spec.study.scope")
 _MOST_REFUSED = link.MOST_JOBS - limits.ASSIGNMENTS.value
 
 
@@ -162,10 +163,9 @@ class SiteJobs:
             await self._apply(manifest)
         except ApiError as e:
             unknown = refusal.unknown_field(e.message)
-            spec = {key: value for key, value in manifest["spec"].items() if f"spec.{key}" != unknown}
-            if unknown not in ("spec.submitter", "spec.deliverModel", "spec.study") or spec == manifest["spec"]:
+            if unknown not in _INFORMATIVE or (reduced := assignments.without_field(manifest, unknown)) == manifest:
                 raise
-            await self._store({**manifest, "spec": spec})
+            await self._store(reduced)
 
     def _refuse(self, given: link.Assignment, before: Raw | None, why: str, until: float) -> None:
         log.warning("refused an assignment", extra={"object": given.name, "peer": "hub", "why": one_line(why, 1024)})

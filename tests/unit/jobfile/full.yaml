@@ -7,7 +7,16 @@ metadata:
   labels: {example.com/team: a}
   annotations: {note: "two\nlines"}
 spec:
-  study: {title: Digits, purpose: Read handwritten digits., ethicsReference: EC 17/26}
+  study:
+    title: Digits
+    purpose: Read handwritten digits.
+    ethicsReference: EC 17/26
+    scope:
+      maxJobs: 6
+      vary: [{field: workflow.seed, min: 0.0, max: 9.0}, {field: workflow.rounds, values: ["10", "20"]}]
+      baseline: true
+      validUntil: "2030-01-31T12:00:00Z"
+      imageDigest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
   workflow:
     type: FedAvg
     rounds: 10

@@ -14,7 +14,16 @@ from fedjob.trust.audit import archives
 
 from ... import names
 from .recorded import JobRecord, Recorded, key_of
-from .sightings import ArchiveSighting, DeletionSighting, Facts, JobSighting, LedgerSighting, PolicySighting, Sighting
+from .sightings import (
+    ArchiveSighting,
+    DeletionSighting,
+    Facts,
+    JobSighting,
+    LedgerSighting,
+    PolicySighting,
+    Sighting,
+    StudySighting,
+)
 
 _MARK_DIGITS = 32
 _NO_NEWS = frozenset({"policyGeneration", "title", "ethicsReference"})  # in a decision; its digest covers the study
@@ -39,6 +48,8 @@ def of(recorded: Recorded, sighting: Sighting) -> Iterator[News]:
             return of_policy(recorded, sighting)
         case LedgerSighting():
             return of_ledger(recorded, sighting)
+        case StudySighting():
+            return of_studies(recorded, sighting)
         case ArchiveSighting():
             return of_archive(recorded, sighting)
 
@@ -67,6 +78,21 @@ def of_ledger(recorded: Recorded, ledger: LedgerSighting) -> Iterator[News]:
     for entry in ledger.entries[first:]:
         recorded.ledger = entry.hash
         yield News(entry.event, {**entry.facts, "entry": entry.seq})
+
+
+def of_studies(recorded: Recorded, sighting: StudySighting) -> Iterator[News]:
+    """Yield an entry for each approval and each withdrawal of a study, and update `recorded`."""
+    present = {each.id for each in sighting.approvals}
+    recorded.studies = {study: reason for study, reason in recorded.studies.items() if study in present}
+    for each in sighting.approvals:
+        identity = {"study": each.id, "title": each.title}
+        if each.id not in recorded.studies:
+            recorded.studies = {**recorded.studies, each.id: "Approved"}
+            terms = each.model_dump(mode="json", include={"until", "max_jobs", "digest", "submitter"})
+            yield News("study", {**identity, "reason": "Approved", "approver": each.by, **terms})
+        if (end := each.withdrawal) and recorded.studies[each.id] != "Withdrawn":
+            recorded.studies = {**recorded.studies, each.id: "Withdrawn"}
+            yield News("study", {**identity, "reason": "Withdrawn", "approver": end.by, "message": end.reason})
 
 
 def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:

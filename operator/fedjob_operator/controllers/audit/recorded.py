@@ -32,7 +32,7 @@ class Recorded:
     """The state that the functions of `news` compare with a sighting, and update.
 
     policy: the policy's version. parts: digests of its fields. ledger: hash of the ledger's last entry.
-    archive: the last archive. jobs: records by `key_of` a SiteJob's UID.
+    archive: the last archive. jobs: records by `key_of` a SiteJob's UID. studies: the last reason of each, by ID.
     """
 
     policy: str = ""
@@ -41,6 +41,7 @@ class Recorded:
     archive: str = ""
     full: bool = False
     jobs: MutableMapping[str, JobRecord] = field(default_factory=dict)
+    studies: Mapping[str, str] = field(default_factory=dict)
 
 
 class _Stored(BaseModel):
@@ -51,6 +52,7 @@ class _Stored(BaseModel):
     decisions: dict[str, str] = {}
     anchors: dict[str, str] = {}
     reports: dict[str, str] = {}
+    studies: dict[str, str] = {}
     runs: dict[str, dict[_RunFact, str | int]] = {}
     full: bool = False
     ledger: str = ""
@@ -73,6 +75,7 @@ def dumps(recorded: Recorded, since: int | None) -> str:
         anchors={key: job.anchor for key, job in jobs.items() if job.anchor},
         reports={key: job.report for key, job in jobs.items() if job.report},
         runs={key: dict(job.run) for key, job in jobs.items() if job.run},
+        studies=dict(recorded.studies),
         full=recorded.full,
         ledger=recorded.ledger,
         archive=recorded.archive,
@@ -93,4 +96,5 @@ def loads(text: str) -> tuple[Recorded, int | None]:
         )
         for key in (*stored.decisions, *stored.anchors, *stored.runs)
     }
-    return Recorded(stored.policy, stored.parts, stored.ledger, stored.archive, stored.full, jobs), stored.since
+    recorded = Recorded(stored.policy, stored.parts, stored.ledger, stored.archive, stored.full, jobs, stored.studies)
+    return recorded, stored.since

@@ -12,6 +12,9 @@ from pydantic import ValidationError
 
 from fedjob.api import SiteJobSpec
 from fedjob.base import earlier_messages
+from fedjob.trust.approvals.register import StudyApproval
+from fedjob.trust.approvals.scope import pin_image
+from fedjob.trust.approvals.stored import StoredJob
 from fedjob.trust.audit.archives import Archive
 from fedjob.trust.audit.chain import Entry, Head
 from fedjob.trust.policy.approval import assignment_digest
@@ -49,6 +52,13 @@ class LedgerSighting:
     """The entries of a site's ledger."""
 
     entries: tuple[Entry, ...]
+
+
+@dataclass(frozen=True)
+class StudySighting:
+    """The approvals in a site's register of studies."""
+
+    approvals: tuple[StudyApproval, ...]
 
 
 @dataclass(frozen=True)
@@ -98,7 +108,7 @@ class ArchiveSighting:
     archive: Archive
 
 
-Sighting = JobSighting | DeletionSighting | PolicySighting | LedgerSighting | ArchiveSighting
+Sighting = JobSighting | DeletionSighting | PolicySighting | LedgerSighting | StudySighting | ArchiveSighting
 
 
 def of_policy(raw: Raw | None) -> PolicySighting:
@@ -163,6 +173,8 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
     job, trainer = spec["job"], spec.get("trainer") or {}
     identity = {"job": job["name"], "jobUID": job["uid"], "site": spec["site"]}
     asked = {"digest": _assignment_digest(spec), "image": trainer.get("image"), "data": spec.get("data")}
+    if StoredJob(raw).study_approval and asked["digest"]:
+        asked["image"] = pin_image(StoredJob(raw).spec).trainer.image
     decision = None
     if raw["status"].get("observedGeneration") == metadata["generation"]:
         origin = {"hub": spec.get("trustDomain"), "namespace": job["namespace"], "submitter": spec.get("submitter")}
@@ -190,6 +202,7 @@ def _verdict(raw: Raw) -> dict[str, Any]:
         "approver": (raw["spec"].get("approval") or {}).get("by") if by_a_person else None,
         "signedBy": raw["status"].get("signedBy"),
         "message": message,
+        **({"approver": decided_by.get("by"), "study": decided_by["study"]} if "study" in decided_by else {}),
     }
 
 

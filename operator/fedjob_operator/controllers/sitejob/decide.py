@@ -4,6 +4,8 @@
       │
     unknown fields in it or in the policy? ──► no new run
       │
+    covered by an approved study, and not counted yet? ──► no pods, and the count
+      │
     not accepted by the policy? ──► no pods, and the reasons
       │
     suspended? ──► no pods
@@ -27,6 +29,7 @@ from datetime import datetime
 from pydantic import ValidationError
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.trust.approvals.scope import pin_image
 from fedjob.trust.policy.decision import Decision
 from fedjob.trust.policy.rules import seconds_to_expiry
 
@@ -38,7 +41,7 @@ from ...resources.trust import Trust
 from ...settings import Settings
 from ..common.conditions import TRUE, State
 from ..common.manifests.meta import Owner
-from . import acceptance, client_certificate, last_words, phases, progress, script_run
+from . import acceptance, client_certificate, last_words, phases, progress, script_run, studies
 from .approval import assignment_digest
 from .context import Context
 from .manifests import outputs, state
@@ -69,12 +72,19 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
     decision = acceptance.check_containers(decision, spec, settings.containers)
     if decision.quote is not None and seen.ledger is None:
         return NOTHING  # reading the ledger queues the SiteJob
-    seen = replace(seen, decided_by=decided_by(decision), signed_by=signed_by(decision), cost=cost(decision))
+    coverage = studies.apply_approvals(seen, spec, decision, now)
+    decision = coverage.decision
+    deciding_rule = decided_by(decision, coverage.approval)
+    seen = replace(seen, decided_by=deciding_rule, signed_by=signed_by(decision), cost=cost(decision))
     accepted = State(*decision.verdict)
+    if coverage.counting is not None:
+        return phases.plan_uncounted(seen, accepted, coverage.counting, now)
     if policy is None or accepted.status != TRUE:
         return phases.plan_unaccepted(seen, accepted, now)
 
     client = _describe_client(seen, spec, policy, decision, settings)
+    if coverage.approval is not None:
+        client = replace(client, pinned_image=pin_image(spec).trainer.image)
     # The hub reads the status, so no later step may see a termination message that has to stay at the site.
     seen = last_words.as_told(seen, spec, policy)
     return _plan_accepted_assignment(Context(seen, client, accepted, now, trust), decision)
@@ -128,11 +138,13 @@ def _describe_client(
 
 
 def _reconcile_when_rule_expires(plan: Plan, seen: ObservedSite, now: datetime) -> Plan:
-    """Return the plan with a reconcile no later than the next expiry of a rule, which no event announces."""
+    """Return the plan with a reconcile no later than the next expiry of a rule or a study, which no event announces."""
     if not seen.policy:
         return plan
     rules = seen.policy["spec"].get("rules") or ()
-    expiry_seconds = seconds_to_expiry((rule.get("validUntil") for rule in rules), now)
+    ends = [rule.get("validUntil") for rule in rules]
+    ends += [each.until.isoformat() for each in seen.studies.approvals] if seen.studies else []
+    expiry_seconds = seconds_to_expiry(ends, now)
     if expiry_seconds is None:
         return plan
     if plan.again is not None and plan.again < expiry_seconds:

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from fedjob.api.v1alpha1.reasons import CUT_OFF, CUT_OFF_MESSAGE
+from fedjob.trust.approvals.register import Register
 from fedjob.trust.policy.budgets import Quote
 
 from ... import names
@@ -41,6 +42,13 @@ def _may_keep_running(seen: ObservedSite) -> bool:
     if not any(job.run == script.run and not job.finished for job in seen.jobs):
         return False
     return script.attempt == (spec.get("job") or {}).get("attempt")
+
+
+def plan_uncounted(seen: ObservedSite, waiting: State, counting: Register, now: datetime) -> Plan:
+    """Return the plan that counts a job for its approved study. The next reconcile accepts it."""
+    stopped = plan_unaccepted(seen, waiting, now)
+    must_report = stopped.delete or seen.last_error  # else the status would call for an approver who is not needed
+    return replace(stopped if must_report else NOTHING, studies=counting, again=_CHARGE_SECONDS)
 
 
 def plan_unaccepted(seen: ObservedSite, accepted: State, now: datetime) -> Plan:

@@ -176,3 +176,11 @@ OUTPUT_BYTES: Final = Limit(
     "A sparse file can be larger than its volume",
     "As above; `--max-gib` sets another bound",
 )
+STUDY_APPROVALS: Final = Limit(
+    "Study approvals",
+    "Study approvals that a site stores, with room for all their jobs",
+    768 << 10,
+    "bytes",
+    "They share one ConfigMap",
+    "The oldest that have ended are dropped; if none has, jobs can be approved only one by one",
+)

@@ -87,6 +87,6 @@ SERIES_JOBS: Final = Limit(
     "Combinations of `--vary` and `--seeds`",
     256,
     "jobs",
-    "Each needs its own approval at every site, and one report holds them all",
+    "One study approval and one report hold them all",
     "The command starts no job",
 )

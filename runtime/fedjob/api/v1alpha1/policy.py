@@ -488,6 +488,10 @@ class Rule(Part):
         description="How a matching job is approved. Manual: by a person, with `fedjob approve`. "
         "Automatic: immediately.",
     )
+    study_approval: Literal["Allow", "Forbid"] | None = Field(
+        default=None,
+        description="Whether a person may approve all jobs of a study at once (spec.study.scope). Default: Allow.",
+    )
     valid_until: Timestamp | None = Field(default=None, description="Expiry time of the rule. Default: never.")
 
     @property

@@ -27,7 +27,7 @@ from fedjob.api.v1alpha1.fields import (
 from fedjob.api.v1alpha1.job import EnvVar, Exchange, FailureRule, Resources, Scheduling
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.privacy import Privacy
-from fedjob.api.v1alpha1.study import Study
+from fedjob.api.v1alpha1.study import Study, StudyScope
 from fedjob.api.v1alpha1.submitter import Signer, Token, Username
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 
@@ -177,6 +177,11 @@ class SiteJobSpec(Part):
         return (*self.sites, *(self.evaluators or ()))
 
     @property
+    def scope(self) -> StudyScope | None:
+        """The jobs that one approval may cover, if the study declares them."""
+        return self.study.scope if self.study else None
+
+    @property
     def evaluate_only(self) -> bool:
         """Whether this site only evaluates."""
         return self.site in (self.evaluators or ())
@@ -216,7 +221,9 @@ class DecidingRule(Part):
     """The rule of the site's policy that allows a job, or that requires an approval for it."""
 
     rule: DnsLabel = Field(description="Name of the rule.")
-    approved: bool = Field(description="Whether the job is accepted because of spec.approval.")
+    approved: bool = Field(description="Whether the job is accepted because of a person's approval.")
+    study: DnsLabel | None = Field(default=None, description="ID of the study approval that covers the job, if any.")
+    by: str | None = Field(default=None, max_length=253, title="text", description="Who approved that study.")
 
 
 class SiteJobStatus(Status):

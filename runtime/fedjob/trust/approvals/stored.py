@@ -20,6 +20,7 @@ from ...api.v1alpha1.names import (
     SITE_LABEL,
     UID_LABEL,
 )
+from ...api.v1alpha1.site_job import Approval
 from ...base.text.sanitize import one_line
 from ...jobfile.errors import dotted
 from ...jobfile.schema import as_written
@@ -85,6 +86,18 @@ class StoredJob:
     def is_judged(self) -> bool:
         """Whether the status is about the present spec."""
         return bool(self.status.get("observedGeneration") == self.raw["metadata"]["generation"])
+
+    @property
+    def study_approval(self) -> str | None:
+        """The ID of the study approval under which the operator has last accepted the job, if any."""
+        return (self.status.get("decidedBy") or {}).get("study")
+
+    @property
+    def approval(self) -> Approval | None:
+        """A person's decision on the job, or on the study that covers it. Raises UnreadableError."""
+        if self.study_approval and self.is_judged:
+            return Approval(decision="Approved", digest=self.digest, by=self.status["decidedBy"].get("by"))
+        return self.spec.approval
 
     @property
     def is_remote(self) -> bool:

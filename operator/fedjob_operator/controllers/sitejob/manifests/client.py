@@ -80,6 +80,7 @@ class ClientContext:
     data: the policy's entry for the job's data, None if the job names none. charged: to the budget of that data.
     outputs: the job's folder on outputs.claim. progress: what earlier clients have counted.
     state: the record of its folder on pods.stateClaim. lacks_shell: an earlier pod has found no /bin/sh in the image.
+    pinned_image: replaces that of `spec` under the approval of a study.
     """
 
     owner: Owner
@@ -92,6 +93,7 @@ class ClientContext:
     progress: dict[str, int] | None = None
     state: str = ""
     lacks_shell: bool = False
+    pinned_image: str = ""
 
     @property
     def labels(self) -> dict[str, str]:
@@ -247,7 +249,7 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     scheduling, pods = at.spec.scheduling, at.policy.pods
     user = ownership.for_data(security(at.settings), at.policy, at.data)
     key_mode = secret_mode(user)
-    image, secret = mirrored(at.spec.trainer.image, pods.image_mirrors)
+    image, secret = mirrored(at.pinned_image or at.spec.trainer.image, pods.image_mirrors)
     made = pod([_container(at, job_name, image)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
     if is_sent(at.policy, at.spec.privacy):
         made = script_log.added_to(made, at.spec.trainer.nodes)

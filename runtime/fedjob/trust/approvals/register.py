@@ -1,0 +1,167 @@
+"""A site's register of approved studies, and of the jobs that it has counted for each.  PURE
+
+The register is one ConfigMap without an owner, so it outlives the jobs. Approvers add and withdraw approvals, and the
+operator counts jobs. Each writes only over the version that it has read. A lost or damaged register approves nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import cached_property
+from typing import Any, Final, Literal
+
+from pydantic import AwareDatetime, BaseModel, ConfigDict, ValidationError
+from pydantic.alias_generators import to_camel
+
+from ...api import SiteJobSpec
+from ...api.limits import STUDY_APPROVALS
+from ...api.v1alpha1.names import CHILD_PREFIX
+from . import scope
+from .stored import Raw, StoredJob
+
+NAME: Final = f"{CHILD_PREFIX}studies"
+_DATA_KEY: Final = "studies.json"
+_MARK_DIGITS: Final = 32
+_WITHDRAWAL_BYTES: Final = 2048
+
+State = Literal["Approved", "Expired", "Withdrawn"]
+
+
+class _Stored(BaseModel):
+    model_config = ConfigDict(
+        frozen=True, extra="forbid", alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True
+    )
+
+
+class Withdrawal(_Stored):
+    """A person's decision to end an approval early."""
+
+    time: AwareDatetime
+    by: str | None
+    reason: str
+
+
+class StudyApproval(_Stored):
+    """A person's approval of a study.
+
+    template: the assignment that they have read, see `reduce`; digest: its digest. submitter: who may send jobs;
+    issuer: who has verified that name, if anyone. jobs: the `mark` of each job that was counted.
+    """
+
+    id: str
+    time: AwareDatetime
+    by: str | None
+    until: AwareDatetime
+    max_jobs: int
+    title: str
+    digest: str
+    submitter: str | None
+    issuer: str | None
+    template: dict[str, Any]
+    jobs: tuple[str, ...] = ()
+    withdrawal: Withdrawal | None = None
+
+    @cached_property
+    def spec(self) -> SiteJobSpec | None:
+        """The template; None if it is from a later release."""
+        try:
+            return SiteJobSpec.model_validate(self.template, by_name=False)
+        except ValidationError:
+            return None
+
+    def find_state(self, now: datetime) -> State:
+        """Return whether the approval is in force."""
+        if self.withdrawal is not None:
+            return "Withdrawn"
+        return "Approved" if now < self.until else "Expired"
+
+    def explain_closure(self, now: datetime) -> str:
+        """Return why the approval takes no further job; "" if it does."""
+        if self.withdrawal is not None:
+            return f"was withdrawn by {self.withdrawal.by or 'a person'}; reason: {self.withdrawal.reason}"
+        if now >= self.until:
+            return f"expired on {self.until:%Y-%m-%d %H:%M} UTC"
+        return f"is used up (maxJobs: {self.max_jobs})" if len(self.jobs) >= self.max_jobs else ""
+
+
+class _Document(_Stored):
+    format: Literal[1] = 1
+    approvals: tuple[StudyApproval, ...] = ()
+
+
+@dataclass(frozen=True)
+class Register:
+    """approvals: the oldest first. version: of the ConfigMap, "" if there is none. problem: why it cannot be used."""
+
+    approvals: tuple[StudyApproval, ...] = ()
+    version: str = ""
+    problem: str = ""
+
+    def find(self, approval_id: str | None) -> StudyApproval | None:
+        """Return the approval with an ID."""
+        return next((each for each in self.approvals if each.id == approval_id), None)
+
+    def select(self, spec: SiteJobSpec, submitter: str | None, issuer: str | None) -> list[StudyApproval]:
+        """Return the approvals that cover a job, including those that have ended."""
+        job = reduce(spec)
+        of_submitter = (each for each in self.approvals if (each.submitter, each.issuer) == (submitter, issuer))
+        return [each for each in of_submitter if each.spec and scope.covers(each.spec, job)]
+
+    def add(self, approval: StudyApproval) -> Register | None:
+        """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""
+        approvals = [*self.approvals, approval]
+        ended = [each for each in self.approvals if each.find_state(approval.time) != "Approved"]
+        while sum(map(_measure, approvals)) > STUDY_APPROVALS.value:
+            if not ended:
+                return None
+            approvals.remove(ended.pop(0))
+        return replace(self, approvals=tuple(approvals))
+
+    def count(self, approval: StudyApproval, job: StoredJob) -> Register:
+        """Return the register in which a job has used one place of an approval."""
+        return self._update(approval, jobs=(*approval.jobs, mark(job)))
+
+    def withdraw(self, approval: StudyApproval, withdrawal: Withdrawal) -> Register:
+        """Return the register in which an approval has ended."""
+        return self._update(approval, withdrawal=withdrawal)
+
+    def to_patch(self) -> dict[str, Any]:
+        """Return the change of the ConfigMap, which applies only to the version that was read."""
+        metadata = {"resourceVersion": self.version} if self.version else {}
+        return {"metadata": metadata, "data": {_DATA_KEY: _Document(approvals=self.approvals).model_dump_json()}}
+
+    def _update(self, approval: StudyApproval, **fields: Any) -> Register:
+        approvals = (each.model_copy(update=fields) if each.id == approval.id else each for each in self.approvals)
+        return replace(self, approvals=tuple(approvals))
+
+
+def read_register(config_map: Raw | None) -> Register:
+    """Return the register in a ConfigMap."""
+    if not config_map:
+        return Register()
+    version = config_map["metadata"]["resourceVersion"]
+    try:
+        document = _Document.model_validate_json((config_map.get("data") or {}).get(_DATA_KEY, ""))
+    except ValidationError:
+        return Register((), version, f"the ConfigMap {NAME} is damaged, or is from a later release")
+    return Register(document.approvals, version)
+
+
+def reduce(spec: SiteJobSpec) -> SiteJobSpec:
+    """Return an assignment with the SHA-256 of each file in place of its text, and without its token and decision."""
+    files = {name: hashlib.sha256(text.encode()).hexdigest() for name, text in spec.trainer.files.items()}
+    trainer = spec.trainer.model_copy(update={"files": files})
+    return spec.model_copy(update={"trainer": trainer, "token": None, "approval": None, "authorities": None})
+
+
+def mark(job: StoredJob) -> str:
+    """Return what counts as one job. A job that the hub changes, or deletes and assigns again, counts again."""
+    return hashlib.sha256(f"{job.raw['metadata']['uid']} {job.digest}".encode()).hexdigest()[:_MARK_DIGITS]
+
+
+def _measure(approval: StudyApproval) -> int:
+    """Return the bytes that an approval can grow to."""
+    places = (approval.max_jobs - len(approval.jobs)) * (_MARK_DIGITS + len('"",'))
+    return len(approval.model_dump_json().encode()) + places + _WITHDRAWAL_BYTES

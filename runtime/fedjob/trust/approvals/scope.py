@@ -1,0 +1,187 @@
+"""Which assignments belong to the study of another one.  PURE
+
+The site rebuilds a job from the approved assignment and the job's values of the declared fields. The job is covered
+only if it equals the result, so any other field must be the same, including fields of later releases.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+from pydantic import ValidationError
+
+from ...api import SiteJobSpec
+from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS
+from ...api.v1alpha1.study import VARIABLE_FIELD, Variation
+from ...api.v1alpha1.workflows.baseline import DROPPED_OF_PRIVACY, TRAINING, describe_baseline
+from ..policy.approval import covered
+from .outbound import describe_outbound
+
+Value = str | int | float
+EPSILON: Final = "privacy.differential.epsilon"
+_TYPE: Final = "workflow.type"
+_OF_THE_ALGORITHM: Final = (_TYPE, "workflow.options.")
+_NUMBER: Final = re.compile(r"-?([0-9]{1,20}(\.[0-9]{0,24})?|\.[0-9]{1,24})([eE][-+]?[0-9]{1,3})?")
+_PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
+
+
+def covers(approved: SiteJobSpec, job: SiteJobSpec) -> bool:
+    """Return whether a job differs from an approved assignment only as the study of that assignment declares."""
+    if approved.scope is None or approved.study != job.study:
+        return False
+    return _identify(find_nearest(approved, job)) == _identify(job)
+
+
+def find_nearest(approved: SiteJobSpec, job: SiteJobSpec) -> SiteJobSpec:
+    """Return the assignment of an approved study that is most like a job."""
+    values = read_values(job)
+    declared = (each for each in _list_variations(approved) if each.field in values)
+    allowed = {each.field: values[each.field] for each in declared if allows(each, values[each.field])}
+    of_algorithm = {field: value for field, value in allowed.items() if field.startswith(_OF_THE_ALGORITHM)}
+    if not _sends_the_same(approved, _with_values(approved, of_algorithm)):
+        allowed = {field: value for field, value in allowed.items() if field not in of_algorithm}
+
+    nearest = _with_values(approved, allowed)
+    baseline = find_baseline(nearest)
+    return baseline if baseline and baseline.workflow.type == job.workflow.type else nearest
+
+
+def find_baseline(spec: SiteJobSpec) -> SiteJobSpec | None:
+    """Return the baseline of an assignment; None unless its study declares one and its workflow has one."""
+    traits = spec.workflow.traits
+    if not (spec.scope and spec.scope.baseline and traits.has_global_model and traits.sites_send in TRAINING):
+        return None
+    plain = dump(spec)
+    plain["workflow"] = describe_baseline(spec.workflow)
+    for field in DROPPED_OF_PRIVACY:
+        plain.get("privacy", {}).pop(field, None)
+    return _parse(plain)
+
+
+def explain_exclusion(spec: SiteJobSpec) -> str:
+    """Return why an assignment with a scope cannot stand for its study; "" if it can."""
+    if not is_pinned(pin_image(spec).trainer.image):
+        return "its image has no digest, so the software could change between jobs"
+    values = read_values(spec)
+    for variation in _list_variations(spec):
+        if variation.field in values and not allows(variation, values[variation.field]):
+            return f"its {variation.field} is outside the values that the study declares"
+    return ""
+
+
+def is_pinned(image: str) -> bool:
+    """Return whether an image is named by a digest, so that its content cannot change."""
+    return _PINNED_IMAGE.fullmatch(image) is not None
+
+
+def pin_image(spec: SiteJobSpec) -> SiteJobSpec:
+    """Return an assignment with the image that runs under the approval of its study."""
+    if not (spec.scope and spec.scope.image_digest) or "@" in spec.trainer.image:
+        return spec
+    trainer = spec.trainer.model_copy(update={"image": f"{spec.trainer.image}@{spec.scope.image_digest}"})
+    return spec.model_copy(update={"trainer": trainer})
+
+
+def allows(variation: Variation, value: Value) -> bool:
+    """Return whether a value is among those of a variation."""
+    if variation.values is not None and isinstance(value, str):
+        return value in variation.values
+    number = _read_number(value)
+    if number is None:
+        return False
+    if variation.values is not None:
+        return number in map(_read_number, variation.values)
+    return Decimal(str(variation.min)) <= number <= Decimal(str(variation.max))
+
+
+def find_greatest(spec: SiteJobSpec, field: str) -> float:
+    """Return the greatest value that a numeric field of an assignment can have in its study."""
+    values = [read_values(spec)[field]]
+    for variation in _list_variations(spec):
+        if variation.field == field:
+            values += variation.values or [str(variation.max)]
+    return float(max(_read_number(each) or 0 for each in values))
+
+
+def read_values(spec: SiteJobSpec) -> dict[str, Value]:
+    """Return the fields of an assignment that a study can vary."""
+    plain = spec.model_dump(mode="json", include={"workflow": True, "privacy": True, "trainer": {"env", "command"}})
+    found = dict(_list_fields(plain))
+    return {
+        field: value
+        for field, value in found.items()
+        if type(value) in (str, int, float) and re.fullmatch(VARIABLE_FIELD, field)
+    }
+
+
+def dump(spec: SiteJobSpec) -> dict[str, Any]:
+    """Return an assignment as JSON, without default values."""
+    plain = spec.model_dump(mode="json", exclude_defaults=True)
+    plain["workflow"]["type"] = spec.workflow.type
+    return plain
+
+
+def _list_fields(plain: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    trainer, workflow = plain["trainer"], plain["workflow"]
+    yield from ((f"trainer.env.{each['name']}", each.get("value")) for each in trainer["env"])
+    yield from ((f"trainer.command[{at}]", word) for at, word in enumerate(trainer["command"]))
+    yield from ((f"workflow.{name}", workflow[name]) for name in ("seed", "rounds"))
+    yield from ((f"workflow.customOptions.{name}", each) for name, each in workflow.get("customOptions", {}).items())
+    yield EPSILON, (plain["privacy"].get("differential") or {}).get("epsilon")
+    # The options of other workflows include thresholds that protect records.
+    if workflow["type"] in DEFAULT_WORKFLOWS:
+        yield _TYPE, workflow["type"]
+        yield from ((f"workflow.options.{name}", each) for name, each in workflow["options"].items())
+
+
+def _list_variations(spec: SiteJobSpec) -> tuple[Variation, ...]:
+    return (spec.scope.vary or ()) if spec.scope else ()
+
+
+def _with_values(spec: SiteJobSpec, values: Mapping[str, Value]) -> SiteJobSpec:
+    """Return an assignment with other values in the fields that it has; unchanged if the result is invalid."""
+    plain = dump(spec)
+    for field in values.keys() & read_values(spec).keys():
+        _set_field(plain, field, values[field])
+    return _parse(plain) or spec
+
+
+def _set_field(plain: dict[str, Any], field: str, value: Value) -> None:
+    *parents, name = re.findall(r"\w+", field)
+    holder: Any = plain
+    for parent in parents:
+        holder = holder.setdefault(parent, {})
+    if parents[-1] == "env":
+        {each["name"]: each for each in holder}[name]["value"] = value
+    elif parents[-1] == "command":
+        holder[int(name)] = value
+    else:
+        holder[name] = value
+
+
+def _sends_the_same(approved: SiteJobSpec, other: SiteJobSpec) -> bool:
+    """Return whether what the approver has read about outbound data also holds for another algorithm."""
+    return approved == other or describe_outbound(approved, None) == describe_outbound(other, None)
+
+
+def _identify(spec: SiteJobSpec) -> str:
+    """Return what a person approves of an assignment, without the fields that differ between any two jobs."""
+    plain = covered(spec, with_defaults=False)
+    plain["workflow"]["type"] = spec.workflow.type
+    plain |= {"job": spec.job.namespace, "server": None, "token": None}
+    return json.dumps(plain, sort_keys=True)
+
+
+def _parse(plain: Mapping[str, Any]) -> SiteJobSpec | None:
+    try:
+        return SiteJobSpec.model_validate(plain, by_name=False)
+    except ValidationError:
+        return None
+
+
+def _read_number(value: Value) -> Decimal | None:
+    return Decimal(str(value)) if _NUMBER.fullmatch(str(value)) else None
