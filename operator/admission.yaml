@@ -28,7 +28,7 @@ spec:
   - name: history
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.startsWith("fj-history.")
   - name: ledger
-    expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head"]
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head", "fj-studies"]
   validations:
   - message: the operator may only write objects named fj-*, its CA and site keys
     expression: variables.authority || variables.siteKey || variables.written.metadata.name.startsWith("fj-")
