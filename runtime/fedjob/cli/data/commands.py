@@ -29,7 +29,7 @@ _VIOLATED, _INVALID = 1, 2
 _LISTED_ROWS = 100
 
 app = typer.Typer(
-    help="Check a site's tables against the agreed schema, or draft a schema.",
+    help="Check a site's tables against the agreed schema, draft a schema, or draw mock rows.",
     no_args_is_help=True,
     rich_markup_mode="markdown",
 )
@@ -137,6 +137,28 @@ def draft(
             "The schema has no primaryKey, so a template trains on every field. If one of them is an ID, delete it, "
             "or set PERSON in data.py to keep a person's rows together."
         )
+
+
+@app.command(epilog="Exit codes: 0 success, 2 invalid schema or option, 3 no such catalog entry, 130 interrupted.")
+def mock(
+    schema: SchemaFile,
+    rows: Annotated[int, typer.Option(min=1, help="Number of rows.")] = 200,
+    seed: Annotated[int, typer.Option(min=0, help="Seed. The same seed gives the same rows.")] = 0,
+    missing_rate: Annotated[
+        float, typer.Option(min=0, max=1, help="Share of missing values in the fields that are not required.")
+    ] = 0.0,
+) -> None:
+    """Print random rows that are valid against a schema, as CSV.
+
+    Each column is drawn independently within its constraints. The rows test a script, not a model.
+
+    Example: `fedjob data mock schema.json > patients.csv`
+    """
+    with _exit_on_error("fedjob data mock"):
+        from ...tabular.tables.mock import draw_table
+
+        table = draw_table(table_files.load_schema(schema), rows, seed, missing_rate)
+    emit(table)
 
 
 def _collect_options(given: dict[str, Any]) -> Options:
