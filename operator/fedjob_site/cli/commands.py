@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
@@ -103,8 +101,22 @@ def join(
     ],
     policy: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="The site's engine, data and rules. Required, except for a new join code."),
+        typer.Option(metavar="FILE", help="The site's engine, data and rules. A new site needs this or --data."),
     ] = None,
+    data: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME=DIR",
+            help="Instead of --policy: offer this dataset to jobs that you approve, with Podman and the image of "
+            "--load. Repeatable.",
+        ),
+    ] = None,
+    archive: Annotated[
+        Path | None, typer.Option("--load", metavar="FILE", help="Also store the image of this archive, like `load`.")
+    ] = None,
+    start: Annotated[
+        bool, typer.Option("--start", help="Also start the service; without systemd, in the foreground.")
+    ] = False,
     queue_timeout: QueueTimeout = "10m",
     home: HomeOption = None,
 ) -> None:
@@ -113,7 +125,8 @@ def join(
     Example: `fedjob-site join join-code.txt --policy site.yaml`
     """
     with _site(home) as site:
-        raise typer.Exit(joining.join(site, code, policy, parse_duration("--queue-timeout", queue_timeout) or 0))
+        seconds = parse_duration("--queue-timeout", queue_timeout) or 0
+        raise typer.Exit(joining.join(site, code, policy, seconds, datasets=data or (), archive=archive, starts=start))
 
 
 @app.command(epilog=_EXIT_CODES, rich_help_panel=_SET_UP)
@@ -137,13 +150,20 @@ def run(home: HomeOption = None) -> None:
     Example: `fedjob-site run`
     """
     with _site(home) as site:
-        os.execv(sys.executable, [sys.executable, "-P", "-m", "fedjob_site.service", str(site.path)])
+        joining.run_service(site)
 
 
 @app.command(epilog=_EXIT_CODES, rich_help_panel=_SET_UP)
 def load(
     archive: Annotated[Path, typer.Argument(metavar="FILE", help="From `podman save` or `docker save`.")],
-    image: Annotated[str, typer.Argument(metavar="IMAGE", help="Its name in jobs, with a tag other than latest.")],
+    image: Annotated[
+        str,
+        typer.Argument(
+            metavar="IMAGE",
+            help="Its name in jobs, with a digest or a tag other than latest. Default: the name in the archive.",
+            show_default=False,
+        ),
+    ] = "",
     home: HomeOption = None,
 ) -> None:
     """Store an image from an archive, for a site that reaches no registry.
