@@ -16,6 +16,7 @@ from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
 from ...jobfile import Override, load, synthetic_data, validate
+from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
 from ..errors import JobRejected
@@ -82,11 +83,35 @@ def one_file(source: Source, image: str | None) -> str:
 
     image: replaces the job's image. Raises JobFileError if it is invalid.
     """
-    document = _document(source)
+    document = _document(source, image)
     if image is not None:
-        document["spec"]["trainer"] = {"image": image, **_without(document["spec"]["trainer"], "image")}
         validate(document, str(source.path))
     return dumped(document)
+
+
+def as_sent(source: Source, image: str | None = None) -> FederatedJob:
+    """Return the job with its code in spec.trainer.files. image: replaces the job's. Raises JobFileError."""
+    return validate(_document(source, image), str(source.path))
+
+
+def find_faults(source: Source, image: str | None = None) -> list[Finding]:
+    """Return what would keep the job's code from starting at a site. image: replaces the job's."""
+    spec = as_sent(source, image).spec
+    beside = set(walk(source.path.resolve().parent)) if source.code else set()
+    return check_files(spec, beside - spec.trainer.files.keys())
+
+
+def check_code(sources: Sequence[Source], image: str | None = None) -> list[str]:
+    """Return the warnings for the code of a series. Raises JobRejected if some of it cannot start."""
+    findings = dict.fromkeys(finding for source in sources for finding in find_faults(source, image))
+    if errors := [finding.message for finding in findings if finding.is_fatal]:
+        raise JobRejected("\n".join(errors))
+    return [f"warning: {finding.message}" for finding in findings]
+
+
+def list_requirement_files(folder: Path) -> list[str]:
+    """Return the files of a folder from which `fedjob image build` would install packages."""
+    return [name for name in REQUIREMENT_FILES if _lists_packages(folder / name)]
 
 
 def needs_server_side(document: str) -> bool:
@@ -126,7 +151,7 @@ def omissions(source: Source, image: str | None = None) -> Iterator[str]:
     folder = path.resolve().parent
     if unsent := [name for name in walk(folder) if _is_omitted(source, folder, name)]:
         yield f"{path}: not sent: {files_text(unsent)}; add what the script needs, but no data, with --include PATTERN"
-    lists = [name for name in REQUIREMENT_FILES if _lists_packages(folder / name)]
+    lists = list_requirement_files(folder)
     uses_default_image = not (image or source.job.spec.trainer.image)
     if lists and uses_default_image:
         yield (
@@ -164,11 +189,13 @@ def _without(given: Mapping[str, Any], key: str) -> dict[str, Any]:
     return {name: value for name, value in given.items() if name != key}
 
 
-def _document(source: Source) -> dict[str, Any]:
+def _document(source: Source, image: str | None = None) -> dict[str, Any]:
     document: dict[str, Any] = source.job.model_dump(mode="json", by_alias=True, exclude_unset=True)
     if source.code:
         trainer = document["spec"]["trainer"]
         trainer["files"] = {**(trainer.get("files") or {}), **source.code}
+    if image is not None:
+        document["spec"]["trainer"] = {"image": image, **_without(document["spec"]["trainer"], "image")}
     return document
 
 
@@ -185,9 +212,9 @@ def _code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Seque
     else:
         words = (*trainer.command, *(word for site in job.spec.sites for word in site.args))
         found = {name for name in walk(folder) if name.endswith(".py")}
-        found |= {word for word in words if _is_code(folder, word)}
+        found |= {os.path.normpath(word) for word in words if _is_code(folder, word)}
         script = next((word for word in trainer.command if word.endswith(".py")), None)
-        if script is not None and script not in found:
+        if script is not None and os.path.normpath(script) not in found:
             raise JobRejected(
                 f"{path}: spec.trainer.command: {script} is not in {folder}; add it, or name an image that contains it"
             )

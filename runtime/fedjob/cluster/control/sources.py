@@ -8,7 +8,7 @@ from pathlib import Path
 from ...jobfile import Override
 from ...jobfile.job_series import SeriesOptions, plan_series
 from ..events import notify
-from .manifest import Source, omissions, with_code
+from .manifest import Source, check_code, omissions, with_code
 
 
 def read_sources(
@@ -26,7 +26,8 @@ def read_sources(
     """
     series = plan_series(text, str(path), overrides, options)
     sources = [with_code(member.job, path, files, include) for member in series.members]
-    for line in (*(series.describe() if options else ()), *omissions(sources[0], image)):
+    warnings = check_code(sources, image)
+    for line in (*(series.describe() if options else ()), *omissions(sources[0], image), *warnings):
         notify(line)
     if not options:
         return sources
