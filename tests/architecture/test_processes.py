@@ -35,6 +35,8 @@ STARTERS = {
     "operator/fedjob_site/folders.py": "du, chmod and rm, which end by themselves",
     "operator/fedjob_site/launcher/supervised.py": "a supervisor, which outlives the service on purpose",
     "operator/fedjob_site/launcher/supervisor.py": "the engine, which it ends; the launcher ends what a killed one leaves",
+    "operator/fedjob_site/rehearsal/containers.py": "the first model's container, which is waited for and has a deadline",
+    "operator/fedjob_site/rehearsal/foreground.py": "commands that clean up, each with a deadline",
     "operator/fedjob_site/service.py": "itself, with new settings; the console, which ends when its input closes",
 }
 _OF_OS = ("exec", "fork", "popen", "posix_spawn", "spawn", "startfile", "system")

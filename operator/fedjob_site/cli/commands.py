@@ -31,7 +31,7 @@ from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Sinc
 from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
 from fedjob.cli.console import Port
-from fedjob.cli.options import Output, OutputOption
+from fedjob.cli.options import Output, OutputOption, Overrides
 from fedjob.cluster.errors import EXIT_CLUSTER, ClusterError
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
@@ -265,6 +265,26 @@ def console(port: Port = 0, home: HomeOption = None) -> None:
 
     with _site(home) as site:
         asyncio.run(serve_account(site, port))
+
+
+@app.command(epilog=_EXIT_CODES, rich_help_panel=_JOBS)
+def rehearse(
+    job: Job,
+    overrides: Overrides = None,
+    resume: Annotated[bool, typer.Option("--resume", help="Resume the job's last rehearsal.")] = False,
+    home: HomeOption = None,
+) -> None:
+    """Try a job on the site's data, with a server on this machine. Nothing is sent, approved or charged.
+
+    Example: `fedjob-site rehearse digits --set workflow.rounds=1`
+    """
+    from fedjob.cli.commands import heed_endings
+
+    from . import job_rehearsal  # loads the local runner
+
+    heed_endings()
+    with _site(home) as site:
+        raise typer.Exit(job_rehearsal.rehearse(site, job, overrides or (), resume=resume))
 
 
 @app.command(epilog=_EXIT_CODES, rich_help_panel=_JOBS)

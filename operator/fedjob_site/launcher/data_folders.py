@@ -82,10 +82,11 @@ class DataFolders:
         for mount in spec.container.volume_mounts:
             claim = claims[mount.name]
             if claim is not None and claim.claim_name not in own:
-                found[mount.mount_path] = await self._await_folder(claim.claim_name, mount.sub_path)
+                found[mount.mount_path] = await self.await_folder(claim.claim_name, mount.sub_path)
         return found
 
-    async def _await_folder(self, claim: str, sub_path: str) -> Path:
+    async def await_folder(self, claim: str, sub_path: str) -> Path:
+        """Return the real folder of a path within a claim of data. Raises MissingError."""
         top = self._config.claims.get(claim)
         if top is None:
             raise MissingError(f"the site has no claim {claim}", faults.DATA)

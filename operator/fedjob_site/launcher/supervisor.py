@@ -87,22 +87,32 @@ def main(folder: str) -> None:
     Path(ORDERS_FILE).unlink()
     if os.fork():
         return
-    signalled = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: signalled.set())
-
-    log = _Log(Path(orders.log))
-    try:
-        if orders.route_file:
-            _start_relay(Path(orders.route_file), log)
-        exit_code = _run(orders, log, signalled)
-    except OSError as e:
-        log.write(f"cannot start {orders.arguments[0]}: {e.strerror or e}\n".encode())
-        exit_code = CANNOT_START
+    signalled = catch_signals()
+    exit_code = supervise(orders, signalled)
     is_interrupted = _is_shutting_down() or signalled.is_set()
     temporary = Path(f"{EXIT_FILE}.new")
     temporary.write_text(json.dumps({"exitCode": exit_code, "interrupted": is_interrupted}), encoding="ascii")
     temporary.rename(EXIT_FILE)
+
+
+def catch_signals() -> threading.Event:
+    """Return an event that is set when this process is told to end."""
+    signalled = threading.Event()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, lambda *_: signalled.set())
+    return signalled
+
+
+def supervise(orders: Orders, signalled: threading.Event) -> int:
+    """Run a container with its relay in the working folder, and return its exit code."""
+    log = _Log(Path(orders.log))
+    try:
+        if orders.route_file:
+            _start_relay(Path(orders.route_file), log)
+        return _run(orders, log, signalled)
+    except OSError as e:
+        log.write(f"cannot start {orders.arguments[0]}: {e.strerror or e}\n".encode())
+        return CANNOT_START
 
 
 def _is_shutting_down() -> bool:

@@ -8,7 +8,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+from typing import TYPE_CHECKING, Annotated, Any, Literal, NoReturn
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -141,7 +141,7 @@ def new(
         return
     if name is None:
         _refuse("NAME is missing, as in: fedjob new my-project; for the templates, use --list")
-    _heed_endings()
+    heed_endings()
     try:
         say(create(name, template))
     except (FedJobError, JobFileError) as e:
@@ -187,6 +187,26 @@ def run(
     vary: Vary = None,
     seeds: Seeds = None,
     baseline: Baseline = False,
+    as_site: Annotated[
+        bool,
+        typer.Option(
+            "--as-site",
+            help="Rehearse: run the files that `submit` sends in the job's image, without a network. Also takes a SiteJob.",
+        ),
+    ] = False,
+    engine: Annotated[
+        Literal["podman", "docker"] | None,
+        typer.Option(help="With --as-site: the container engine. Default: the first installed.", show_default=False),
+    ] = None,
+    image: Annotated[
+        str | None, typer.Option(help="With --as-site: the image. Default: the job's own.", show_default=False)
+    ] = None,
+    files: Annotated[
+        list[str] | None, typer.Option(metavar="PATTERN", help="With --as-site: the files to send, as for `submit`.")
+    ] = None,
+    include: Annotated[
+        list[str] | None, typer.Option(metavar="PATTERN", help="With --as-site: further files, as for `submit`.")
+    ] = None,
 ) -> None:
     """Run a job on this machine: a server and one training process per site, connected over mTLS.
 
@@ -200,6 +220,8 @@ def run(
 
     Five folds, federated against each site alone: `fedjob run job.yaml --vary trainer.env.FOLD=0,1,2,3,4 --baseline`
 
+    Under a site's conditions, before you submit: `fedjob run job.yaml --as-site`
+
     Resume after Ctrl-C or a crash: `fedjob run job.yaml --resume`
     """
     from ..jobfile.job_series import SeriesOptions, plan_series
@@ -208,15 +230,26 @@ def run(
     from ..results import run_folder
     from .run import run_and_show
 
-    _heed_endings()
+    heed_endings()
     if not runs:
         _refuse("--runs '': not a folder; for the current folder, use --runs .")
     file = choose_job_file(job)
     options = SeriesOptions(vary or (), seeds, baseline)
+    if as_site:
+        plain_only = {"--in-place": in_place, "--per-task": per_task, "--debug": debug, "--metrics": metrics}
+        _refuse_given({"--sites": sites is not None, **plain_only}, "cannot be combined with --as-site")
+    else:
+        _refuse_given({"--engine": engine, "--image": image, "--files": files, "--include": include}, "needs --as-site")
+    rehearsals = None
     try:
         given = [parse_override(text) for text in overrides or []]
-        series = plan_series(text_of(file), str(file), given, options, sites)
-    except JobFileError as e:
+        if as_site:
+            from .as_site import Request, plan_rehearsals
+
+            request = Request(file, given, options, files or (), include or (), policy or (), image, engine)
+            rehearsals = plan_rehearsals(request)
+        series = rehearsals.series if rehearsals else plan_series(text_of(file), str(file), given, options, sites)
+    except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     for line in series.describe() if options else ():
         say_error(line)
@@ -224,7 +257,10 @@ def run(
     if per_task:
         _check_per_task(jobs, is_pooled=sites is not None)
     where = _data(data or [], jobs)
-    policies = {each.metadata.name: _read_policies(policy or [], each, names_job=bool(options)) for each in jobs}
+    policies = {
+        each.metadata.name: _read_policies(policy or [], each, names_job=bool(options), as_site=as_site)
+        for each in jobs
+    }
     if debug:
         _check_debug(jobs, policies, {"--per-task": per_task, "--metrics": metrics})
 
@@ -235,7 +271,10 @@ def run(
         this.standby = ctx.obj
         this.per_task = per_task
         this.debug = debug
-        _note_unused(parsed)
+        if rehearsals is not None:
+            rehearsals.attach(this)
+        else:
+            _note_unused(parsed)
         if per_task:
             say_error("each task starts the script again; if it loses state, the model differs from a plain run's")
         return this
@@ -244,7 +283,7 @@ def run(
         if options:
             from .run_series import run_series
 
-            raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume))
+            raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume, as_site=as_site))
         with processes.usable(f"--runs {runs}"):
             folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), series.name)
             this = prepare(jobs[0], folder)
@@ -253,11 +292,18 @@ def run(
     raise typer.Exit(run_and_show(this, output, resume=resume))
 
 
-def _read_policies(given: Sequence[str], job: FederatedJob, *, names_job: bool) -> Mapping[str, PolicyFile]:
+def _refuse_given(options: Mapping[str, object], why: str) -> None:
+    for option in filter(options.get, options):
+        _refuse(f"{option}: {why}")
+
+
+def _read_policies(
+    given: Sequence[str], job: FederatedJob, *, names_job: bool, as_site: bool
+) -> Mapping[str, PolicyFile]:
     from ..local.policy_files import for_run
 
     try:
-        return for_run(given, job)
+        return for_run(given, job, as_site=as_site)
     except (FedJobError, JobFileError) as e:
         _refuse(f"{job.metadata.name}: {e}" if names_job else str(e))
 
@@ -302,7 +348,7 @@ def digest(
 
 @app.command(epilog=EXIT_CODES, rich_help_panel=_FIRST_PANEL)
 def validate(job: OptionalJobFile = None) -> None:
-    """Check a job file without running it.
+    """Check a job file and its Python files without running them.
 
     Prints one line per problem: file, line, field, value, and what is allowed.
 
@@ -324,6 +370,8 @@ def validate(job: OptionalJobFile = None) -> None:
             say_error(f"warning: {warning}")
     except FedJobError as e:
         _refuse(str(e))
+    if not missing:
+        _check_code(parsed, job)
     _note_missing_trackers(parsed)
     _note_unused(parsed)
     if parsed.spec.privacy.masks:
@@ -333,6 +381,16 @@ def validate(job: OptionalJobFile = None) -> None:
             say_error(f"warning: {participant_sets.REASON}: {risk}")
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")
     say(f"{job}: {parsed.metadata.name}: {sites}, {rounds}, {verdict}")
+
+
+def _check_code(job: FederatedJob, file: Path) -> None:
+    from ..cluster.control.folder_check import check_folder
+
+    findings = check_folder(job, file)
+    if errors := [finding.message for finding in findings if finding.is_fatal]:
+        _refuse("\n".join(errors))
+    for finding in findings:
+        say_error(f"warning: {finding.message}")
 
 
 def _note_missing_trackers(job: FederatedJob) -> None:
@@ -484,7 +542,7 @@ def _expanded(path: Path) -> Path:
         return path
 
 
-def _heed_endings() -> None:
+def heed_endings() -> None:
     """Treat SIGTERM and SIGHUP as Ctrl-C, which removes keys and prints how to resume. `nohup` stays in force."""
     for number in _ENDINGS:
         if signal.getsignal(number) is not signal.SIG_IGN:

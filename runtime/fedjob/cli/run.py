@@ -14,7 +14,7 @@ from pathlib import Path
 from ..api.endings import NEW_RUN
 from ..base.screen import console
 from ..base.terminal import discard_output, emit, say, say_error
-from ..base.text.formatting import plural
+from ..base.text.formatting import names_text, plural
 from ..errors import FedJobError
 from ..local import debug_run, supervisor
 from ..local.run import Run
@@ -39,22 +39,24 @@ _RESULT_FILES = {
 }
 
 
-def resume_command(arguments: Sequence[str]) -> str:
+def resume_command(arguments: Sequence[str], program: str = "fedjob") -> str:
     """Return the shell command that resumes a run from the same working directory. arguments: of the command."""
-    return shlex.join(["fedjob", *(word for word in arguments if word != "--resume"), "--resume"])
+    return shlex.join([program, *(word for word in arguments if word != "--resume"), "--resume"])
 
 
-def run_and_show(this: Run, output: Output, *, resume: bool, prints_results: bool = True) -> int:
+def run_and_show(
+    this: Run, output: Output, *, resume: bool, prints_results: bool = True, program: str = "fedjob"
+) -> int:
     """Run a job, show its progress and print its results. Returns the exit code."""
+    again = resume_command(sys.argv[1:], program)
     with Companion(this.job, this.folder, say_error) as trackers:
         this.on_prepared = trackers.start
-        code = _run_and_show(this, output, resume=resume, prints_results=prints_results)
+        code = _run_and_show(this, output, again, resume=resume, prints_results=prints_results)
         trackers.interrupted = code == EXIT_INTERRUPTED
     return code
 
 
-def _run_and_show(this: Run, output: Output, *, resume: bool, prints_results: bool) -> int:
-    again = resume_command(sys.argv[1:])
+def _run_and_show(this: Run, output: Output, again: str, *, resume: bool, prints_results: bool) -> int:
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))
     say_error(f"{'resuming' if resume else 'running'} {this.job.metadata.name} in {folder}")
@@ -82,7 +84,16 @@ def _run_and_show(this: Run, output: Output, *, resume: bool, prints_results: bo
         say_error(str(e))
         return EXIT_REFUSED
     _conclude(this, folder, code, output if prints_results else None, again)
+    if code == 0 and this.containers is not None:
+        return _judge_rehearsal(this)
     return code
+
+
+def _judge_rehearsal(this: Run) -> int:
+    """Return the exit code of a rehearsal whose job has completed. A quorum or a restart must not hide a failure."""
+    if failed := [script.name for script in this.scripts if script.has_failed]:
+        say_error(f"rehearsal failed: the job has completed, but the script has failed at {names_text(failed)}")
+    return 1 if failed else 0
 
 
 def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: str) -> None:

@@ -15,7 +15,7 @@ from ..base.text.formatting import names_text
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..jobfile.job_series import Member, Series
-from ..local import processes
+from ..local import containers, processes
 from ..local.run import Run
 from ..results import run_folder, series_folder
 from ..results.report.comparison_figures import list_gains, list_means
@@ -33,7 +33,9 @@ PrepareRun = Callable[[FederatedJob, Path], Run]
 """Returns the run of a job in a run folder."""
 
 
-def run_series(series: Series, prepare: PrepareRun, runs: Path, output: Output, *, resume: bool) -> int:
+def run_series(
+    series: Series, prepare: PrepareRun, runs: Path, output: Output, *, resume: bool, as_site: bool = False
+) -> int:
     """Run the jobs that are not complete, and compare all. A failed job does not stop the others.
 
     Returns the exit code. Raises FedJobError if the series cannot start or go on.
@@ -41,6 +43,8 @@ def run_series(series: Series, prepare: PrepareRun, runs: Path, output: Output, 
     with processes.usable(f"--runs {runs}"):
         if resume:
             folder = series_folder.latest(runs, series.name)
+            for earlier in filter(None, (series_folder.find_run(folder, member.name) for member in series.members)):
+                containers.check_mode(earlier, as_site=as_site)
         else:
             folder = series_folder.claim(runs, series.name, shlex.join(["fedjob", *sys.argv[1:]]))
 

@@ -41,6 +41,7 @@ class Process:
     due: float | None = None  # monotonic time of the next restart
     given_up: str = ""  # why it is not restarted
     failed_start: Exit | None = None  # its error, if it has only ever failed before it joined the job
+    has_failed: bool = False  # whether one of its processes has crashed, or has left the job early
     has_joined: bool = False  # whether one of its ended processes had joined the job
     final: bool = False  # whether the server has been told that this site will not return
     said: int = 0  # offset of this process's output in its log, which earlier runs have started

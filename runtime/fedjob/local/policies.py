@@ -67,10 +67,13 @@ def _has_namespace(job: FederatedJob) -> bool:
     return "namespace" in job.metadata.model_fields_set
 
 
-def not_applied(policy: PolicySpec, job: FederatedJob) -> Iterator[str]:
+def not_applied(policy: PolicySpec, job: FederatedJob, *, as_site: bool = False) -> Iterator[str]:
     """Yield the parts of a policy that a local run cannot apply."""
     rules = policy.rules
-    yield "images (scripts run from the job's folder, not from an image)"
+    if not as_site:
+        yield "images (scripts run from the job's folder, not from an image)"
+    elif job.spec.trainer.image is None:
+        yield "images (the job names none)"
     if any(rule.from_.hubs for rule in rules):
         yield "from.hubs"
     if any(rule.from_.namespaces for rule in rules) and not _has_namespace(job):
@@ -86,7 +89,7 @@ def not_applied(policy: PolicySpec, job: FederatedJob) -> Iterator[str]:
     if policy.budgets:
         yield "the ledger of budgets (the job is judged as if nothing were spent, and is not charged)"
     if policy.pods.model_dump(exclude_defaults=True):
-        yield "pods"
+        yield "pods, except env and imageMirrors" if as_site else "pods"
 
 
 def restrictions(job: FederatedJob, site: str, policy: PolicyFile | None) -> dict[str, Any]:

@@ -13,11 +13,24 @@ from ..jobfile.load import text_of
 from . import policies
 
 
-def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, policies.PolicyFile]:
+def for_run(options: Sequence[str], job: FederatedJob, *, as_site: bool = False) -> dict[str, policies.PolicyFile]:
     """Return the policy of each site that has one, if all accept the job. Raises JobFileError and ConfigError."""
     if not options:
         return {}
-    sites, given = [site.name for site in job.spec.sites], dict[str, policies.PolicyFile]()
+    sites = [site.name for site in job.spec.sites]
+    given = read_options(options, sites)
+    found = {site: policy for site in sites if (policy := given.get(site) or given.get(""))}
+    policies.admit(job, found)
+    for path, spec in {each.path: each.spec for each in found.values()}.items():
+        warn_of_gaps(path, spec, job)
+        if parts := ", ".join(policies.not_applied(spec, job, as_site=as_site)):
+            say_error(f"{path}: not applied in a local run: {parts}")
+    return found
+
+
+def read_options(options: Sequence[str], sites: Sequence[str]) -> dict[str, policies.PolicyFile]:
+    """Return the policies of `--policy` by site; "" stands for all others. Raises JobFileError and ConfigError."""
+    given = dict[str, policies.PolicyFile]()
     for option in options:
         site, separator, name = option.partition("=")
         if not separator or (site not in sites and Path(option).exists()):
@@ -31,12 +44,7 @@ def for_run(options: Sequence[str], job: FederatedJob) -> dict[str, policies.Pol
             raise ConfigError(f"--policy {option}: {whose} {given[site].path} already; a site has one policy")
         path = Path(name).expanduser() if name.startswith("~/") else Path(name)
         given[site] = policies.PolicyFile(path, read_policy(path))
-    found = {site: policy for site in sites if (policy := given.get(site) or given.get(""))}
-    policies.admit(job, found)
-    for path, spec in {each.path: each.spec for each in found.values()}.items():
-        warn_of_gaps(path, spec, job)
-        say_error(f"{path}: not applied in a local run: {', '.join(policies.not_applied(spec, job))}")
-    return found
+    return given
 
 
 def read_policy(path: Path) -> PolicySpec:

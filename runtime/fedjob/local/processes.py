@@ -39,7 +39,7 @@ from ..telemetry.site_record import SCRIPT_FOLDER
 from ..trust.audit import AUDIT_FOLDER
 from ..trust.security import certificates, spiffe
 from ..trust.security.certificates import Credentials
-from . import gpus, policies, site_folder, subreaper, workflow_files
+from . import containers, gpus, policies, site_folder, subreaper, workflow_files
 from .child import AGGREGATOR, SERVER, TURNS, Process
 from .ports import ADDRESS, reserve_port
 from .run import Run
@@ -47,6 +47,7 @@ from .run import Run
 SITES = "sites"
 SPOOLS = Path("state", "aggregators")
 TARGETS_FILE = "targets.json"
+_OUTPUTS = "fedjob-outputs"
 _KEYS_PREFIX = "fedjob-"
 _TASK_CODE = "task.code"  # beside the keys: the copy that no script has run in
 # Kills descendants in sessions of their own, which would outlive the script.
@@ -77,6 +78,8 @@ def prepared(run: Run, *, resume: bool) -> Iterator[Run]:
             (run.folder / "state").mkdir(exist_ok=True)
         with _folder_of_keys(run), _locked(run), contextlib.ExitStack() as cleanup:
             cleanup.callback(site_folder.unlink_parent, run.folder / SITES, run.source, _site_names(run))
+            if run.containers is not None:
+                cleanup.callback(run.containers.close)
             with usable(str(run.folder)):
                 run.uid = uuid.uuid4().hex
                 if resume:
@@ -130,6 +133,9 @@ def _go_on(run: Run) -> None:
     run.in_place, run.quorum_of_one = run.in_place or saved["in_place"], saved["quorum_of_one"]
     if saved["sites"] and not run.pooled:  # else the file's few sites would take the place of the many
         raise ConfigError(f"{run.folder.name} began with --sites {saved['sites']}; repeat this option to resume it")
+    containers.check_mode(run.folder, as_site=run.containers is not None)
+    if run.containers is not None and run.containers.is_assignment:
+        containers.check_unexposed(run.folder)
     run.job = _with_own_quorum(run, run.job)
     policies.check_kept(saved["policies"], run.policies, run.job)
     if run.quorum_of_one:  # the job was admitted with today's default
@@ -185,7 +191,8 @@ def _tell_changes(run: Run) -> bool:
 
 def _begin_attempt(run: Run) -> None:
     """Do now what the server would do at its start, as the live view and the trackers read the run before that."""
-    scripts = "" if run.job.spec.trainer.files else site_folder.scripts_digest(run.source, run.job.spec.trainer.command)
+    runs_folder = not run.job.spec.trainer.files and run.containers is None
+    scripts = site_folder.scripts_digest(run.source, run.job.spec.trainer.command) if runs_folder else ""
     try:
         attempts.begin(configuration.read_server(run.keys / "server.json"), scripts)
     except JobFailed as e:
@@ -219,6 +226,9 @@ def _write_inputs(run: Run) -> None:
     if run.watched:
         _write_targets(run)
     _issue_certificates(run)
+    if run.containers is not None:
+        _define_containers(run, run.containers)
+        return
     folders, scratch = _working_folders(run)
     server = _server_process(run, scratch)
     run.processes = {process.name: process for process in (server, *_aggregator_processes(run, server))}
@@ -229,6 +239,47 @@ def _write_inputs(run: Run) -> None:
         run.processes[site.name] = _site_process(run, site, folders[site.name], data_sites, devices.get(site.name))
     _tell_data(run, readers)
     _tell_gpus(devices)
+
+
+def _define_containers(run: Run, rehearsal: containers.Containers) -> None:
+    """Define the processes of a rehearsal. A server runs outside a container only if it has no code of the job."""
+    spec = run.job.spec
+    readers = _group_by_data(run)
+    server = _server_process(run, run.keys)
+    if rehearsal.server_socket is not None:
+        command = rehearsal.prepare_server(configuration.read_server(run.keys / "server.json"))
+        server = replace(server, command=command, directory=Path.cwd())
+        run.standby = None
+    run.processes = {process.name: process for process in (server, *_aggregator_processes(run, server))}
+
+    visible = gpus.find_visible(configuration.inherited())
+    shares = gpus.assign(spec, visible)
+    for site in spec.sites:
+        data = _data(run, site) if site.data else None
+        data_sites = readers[data] if data and not rehearsal.is_assignment else []
+        devices = shares[site.name].split(",") if site.name in shares else visible
+        outputs = run.folder / SITES / site.name / _OUTPUTS
+        inputs = containers.SiteInputs(site.name, data, _list_defaults(run, data_sites), tuple(devices), outputs)
+        run.processes[site.name] = _container_process(run, site, rehearsal.prepare_site(inputs))
+    if not rehearsal.is_assignment:
+        _tell_shared_data(readers)
+
+
+def _list_defaults(run: Run, data_sites: list[str]) -> dict[str, str]:
+    """Return the variables with which a container divides cores and data as a plain run does, and so gives its bytes."""
+    inherited = configuration.inherited()
+    defaults = {name: inherited.get(name, value) for name, value in _shared_cores(len(run.job.spec.sites)).items()}
+    if len(data_sites) > 1:
+        defaults[configuration.DATA_SITES_VARIABLE] = " ".join(data_sites)
+    return defaults
+
+
+def _container_process(run: Run, site: Site, command: list[str]) -> Process:
+    policy = run.job.spec.failure_policy
+    environment = configuration.inherited()
+    if run.job.spec.trainer.processes_per_node > 1:
+        environment[TERMINATION_VARIABLE] = str(run.keys / f"{site.name}.error")
+    return Process(site.name, command, Path.cwd(), environment, Budget(policy.site_restarts, policy.refill_on_rounds))
 
 
 def _group_by_data(run: Run) -> dict[Path, list[str]]:
@@ -245,6 +296,10 @@ def _tell_data(run: Run, readers: Mapping[Path, list[str]]) -> None:
         log.warning("data: --data overrides %s; remove it from spec.trainer.env", synthetic_data.SETTING)
     elif synthetic_data.is_requested(run.job.spec):
         log.warning("%s", synthetic_data.NOTE)
+    _tell_shared_data(readers)
+
+
+def _tell_shared_data(readers: Mapping[Path, list[str]]) -> None:
     for path, sites in readers.items():
         if len(sites) > 1:
             log.warning(
@@ -400,7 +455,8 @@ def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], 
     path = run.keys / f"{site.name}.json"
     configuration.write(path, config)
     inherited = configuration.inherited()
-    own = {v.name: _as_utf8(_value(v, inherited)) for v in {v.name: v for v in (*spec.trainer.env, *site.env)}.values()}
+    requested = {variable.name: variable for variable in (*spec.trainer.env, *site.env)}
+    own = {name: _as_utf8(read_value(variable, inherited)) for name, variable in requested.items()}
     if inherited.get(synthetic_data.VARIABLE) == synthetic_data.VALUE:  # only the job may ask for it
         del inherited[synthetic_data.VARIABLE]
     defaults = {**_shared_cores(len(spec.sites)), "PYTHONUTF8": "1"}  # UTF-8 as in a pod, whatever the locale
@@ -443,7 +499,7 @@ def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], 
 
 def _outputs(run: Run, site: Site) -> dict[str, str]:
     """Create a site's folder for outputs and return its variables. As on a cluster, the model needs outputs.claim."""
-    folder, policy = run.folder / SITES / site.name / "fedjob-outputs", run.policies.get(site.name)
+    folder, policy = run.folder / SITES / site.name / _OUTPUTS, run.policies.get(site.name)
     if folder.is_symlink():  # to one of that name beside the job file, which all sites would share
         folder.unlink()
     (folder / SCRIPT_FOLDER).mkdir(parents=True, exist_ok=True)
@@ -451,7 +507,7 @@ def _outputs(run: Run, site: Site) -> dict[str, str]:
     return {configuration.OUTPUT_VARIABLE: str(folder / SCRIPT_FOLDER), **model}
 
 
-def _value(variable: EnvVar, inherited: Mapping[str, str]) -> str:
+def read_value(variable: EnvVar, inherited: Mapping[str, str]) -> str:
     """Return a variable's value. One that each site defines itself is taken from the environment of `fedjob run`."""
     value = inherited.get(variable.name) if variable.value is None else variable.value
     if value is None:
@@ -528,7 +584,11 @@ def _initial(run: Run, scratch: Path) -> Path | None:
             "spec.model.initial.path with the file of `fedjob download`, or with model.safetensors of a local run"
         )
     path = run.folder / "state" / "initial.safetensors"
-    if not path.exists():
+    if path.exists():
+        return path
+    if run.containers is not None:
+        run.containers.make_initial_model(path)
+    else:
         command = [sys.executable, "-m", "fedjob.server.model_from_code", "make", str(initial.object), str(path)]
         seconds = run.job.spec.start_deadline_seconds
         try:

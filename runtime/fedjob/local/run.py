@@ -12,6 +12,7 @@ from ..api import FederatedJob
 from ..api import config as configuration
 from ..api.result import JobResult
 from ..base import cgroups
+from ..base.environment import UNIX_SCHEME
 from ..errors import StateError
 from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
@@ -32,6 +33,7 @@ from .policies import PolicyFile
 from .ports import ADDRESS
 
 if TYPE_CHECKING:
+    from .containers import Containers
     from .pool.site_pool import SitePool
     from .standby import Standby
 
@@ -52,6 +54,7 @@ class Run:
     pooled: bool = False  # whether the sites share memory and take turns, as with --sites
     per_task: bool = False  # whether each script starts once for each task, as under Slurm
     debug: bool = False  # whether the server and all scripts run in one process
+    containers: Containers | None = None  # in which the job's code runs, if this is a rehearsal
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
     on_prepared: Callable[[], None] = lambda: None  # called once the run holds its folder
     uid: str = ""
@@ -111,7 +114,9 @@ class Run:
         return frozenset(history[-1].contributors if history else ())
 
     def address_for(self, site: str) -> str:
-        """Return host:port to which a site connects: its aggregator, or the server."""
+        """Return the address to which a site connects: that of its aggregator, or of the server."""
+        if self.containers is not None and self.containers.server_socket is not None:
+            return f"{UNIX_SCHEME}{self.containers.server_socket}"
         return self.aggregators[self.job.spec.aggregator_of[site]] if self.aggregators else f"{ADDRESS}:{self.port}"
 
     def result(self) -> JobResult | None:

@@ -21,6 +21,7 @@ from ..api import FailureRule, endings
 from ..api import config as configuration
 from ..api.restart_policy import End, decide, delay_seconds
 from ..api.result import Absence, JobResult
+from ..base.environment import CODE_COPY, CODE_FOLDER
 from ..base.text.absences import grouped
 from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
@@ -170,6 +171,7 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
         _ended_late(run, process, code, end)
         process.due = time.monotonic() + _LEAVING_SECONDS
         return None
+    process.has_failed = True
     if code == 0:
         seen = _shown_log(run, process)
         log.warning("%s ended with exit code 0 before the job ended; see %s", process.name, seen)
@@ -212,6 +214,7 @@ def _ended_late(run: Run, process: Process, code: int, end: JobResult) -> None:
     """Log the error of a script that failed after the job's end. It does not change the result."""
     if code == 0 or process.final:
         return
+    process.has_failed |= code not in _NOT_ITS_FAULT
     how = _how(run, process, code)
     traceback = _traceback(run, process, how)
     if traceback:
@@ -419,7 +422,7 @@ def _note_stages(run: Run, script: Process) -> None:
 def _stages(run: Run, script: Process) -> list[str]:
     """Return the stages that the site's latest process has reached."""
     try:
-        return local_exit.stages_file(run.keys / script.name).read_text(encoding="utf-8").split()
+        return local_exit.stages_file(run.keys / script.name).read_text(encoding="utf-8", errors="replace").split()
     except OSError:
         return []
 
@@ -498,13 +501,19 @@ def _last_signal(process: Process) -> signal.Signals:
 
 
 def _how(run: Run, process: Process, code: int) -> endings.Exit:
-    """Return how a process ended, with a hint if Python did not find a file."""
+    """Return how a process ended, with a hint if its surroundings may be the cause."""
     first_error = process.environment.get(TERMINATION_VARIABLE)
     said = (first_error and last_error_of(Path(first_error))) or last_error_of(
         _log_path(run, process.name), process.said
     )
-    hint = f"; {_OWN_FOLDERS}" if _OUTSIDE.search(said) and not run.in_place else ""
-    return endings.Exit(code if code >= 0 else 128 - code, said + hint)
+    hint = _find_hint(run, said)
+    return endings.Exit(code if code >= 0 else 128 - code, f"{said}; {hint}" if hint else said)
+
+
+def _find_hint(run: Run, error: str) -> str:
+    if run.containers is not None:
+        return run.containers.explain(error)
+    return _OWN_FOLDERS if _OUTSIDE.search(error) and not run.in_place else ""
 
 
 def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
@@ -513,10 +522,13 @@ def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
         return ""
     text = last_traceback_of(_log_path(run, process.name), process.said, how.error)
     originals = "" if run.job.spec.trainer.files else f"{run.source}/"
-    hint = f"\nfedjob: {_OWN_FOLDERS}" if text and how.said.endswith(_OWN_FOLDERS) else ""
+    advice = _find_hint(run, how.said)
+    hint = f"\nfedjob: {advice}" if text and advice else ""
     if text and how.error.startswith("bdb.BdbQuit"):
         hint = "\nfedjob: to stop at a breakpoint, add --debug"
     copy = task_directory.locate(process.directory) if run.per_task and not run.in_place else process.directory
+    if run.containers is not None:
+        copy = Path(CODE_COPY + CODE_FOLDER)
     return text.replace(f'File "{copy}/', f'File "{originals}') + hint
 
 

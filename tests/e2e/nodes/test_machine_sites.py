@@ -137,6 +137,34 @@ while (model := fedjob.receive()) is not None:
 
 
 @pytest.mark.security
+def test_a_rehearsal_reads_the_real_data_and_sends_approves_and_charges_nothing(consortium, podman):
+    confined = f"import os\nassert os.listdir('/sys/class/net') == ['lo'] and not os.path.exists('{podman.home}')\n"
+    script = f"{confined}print(open(os.environ['FEDJOB_DATA'] + '/table.csv').read()){_NOISED}"
+    files = {"train.py": script, "first.py": confined + "import numpy as np\nmodel = {'w': np.zeros(9, np.float32)}"}
+    document = describe_job(
+        "rehearsed", IMAGE, script, {PODMAN: BUDGETED_DATA},
+        trainer={"files": files}, model={"initial": {"object": "first:model"}},
+        privacy={"differential": {"unit": "Site", "epsilon": 3, "clip": 1}},
+    )  # fmt: skip
+
+    with consortium.submit(document) as job:
+        job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
+        budgets = podman.read_status()["budgets"]
+        podman.run("rehearse", job.name, "--set", "model.initial.object=first:model")
+        [folder] = podman.home.glob("jobs/rehearsals/*/rehearsed-01")
+        assert (folder / "model.safetensors").exists()
+        assert "age\n61\n" in (folder / f"logs/{PODMAN}.log").read_text()
+        assert "NeedsApproval" in str(job.raw["status"])
+        assert job.completed_rounds == 0
+        assert podman.read_status()["budgets"] == budgets
+        assert not list(podman.home.glob("jobs/*/*rehearsed*"))
+        assert "rehearsal" not in podman.host.run("podman", "ps", "--all").stdout
+
+        podman.run("deny", job.name, "--reason=consent", "--yes")
+        assert "the site does not allow it" in podman.run("rehearse", job.name, code=2)
+
+
+@pytest.mark.security
 def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_the_power_fails(consortium, podman):
     files = {"train.py": _NOISED, "first.py": "import numpy as np\nmodel = {'w': np.zeros(1000, np.float32)}"}
     document = describe_job(
