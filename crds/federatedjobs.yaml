@@ -1600,6 +1600,14 @@ spec:
                     x-kubernetes-validations:
                     - rule: self.all(rule, self.exists_one(other, other.name == rule.name))
                       message: 'name: must be unique'
+              startWhen:
+                description: 'When the job gets its pods. AllDecided: once every site has accepted, refused or denied it. Quorum: once enough
+                  sites for a round have accepted it, so the result may lack the others. Default: AllDecided; Quorum at a hub with an earlier
+                  compatibilityVersion.'
+                type: string
+                enum:
+                - AllDecided
+                - Quorum
               startDeadlineSeconds:
                 description: Seconds within which the job must be running. Otherwise it fails.
                 type: integer
@@ -1946,13 +1954,13 @@ spec:
                         maxLength: 35
                         pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                         format: date-time
-                      imageDigest:
-                        description: 'Digest that the image''s tag stands for. Sites run this digest under a study approval. `fedjob submit` looks
-                          it up; an image with a digest needs none. Allowed: sha256: followed by 64 hexadecimal digits.'
+                      pinnedImage:
+                        description: 'The job''s image followed by @ and its digest, which sites run under a study approval. `fedjob submit` looks
+                          it up, unless the image has a digest. Allowed: an image reference without spaces.'
                         type: string
-                        minLength: 71
-                        maxLength: 71
-                        pattern: ^sha256:[0-9a-f]{64}$
+                        minLength: 1
+                        maxLength: 512
+                        pattern: ^[^\s\x00]+$
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites.filter(site, !site.?evaluateOnly.orValue(false)))'
               message: 'workflow.quorum: must be at most the number of sites that train'
@@ -2172,6 +2180,11 @@ spec:
                 type: string
                 enum:
                 - '0.1'
+              startWhen:
+                description: Set if the job waits for every site's decision. A job keeps its default once it starts.
+                type: string
+                enum:
+                - AllDecided
               startTime:
                 description: 'Time at which the job was first admitted. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
@@ -2225,8 +2238,8 @@ spec:
                 format: int64
                 minimum: 0
               waitingTime:
-                description: 'Time at which the job began to wait for sites that the quorum needs: for their administrators, their queues, or
-                  other jobs. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
+                description: 'Time at which the job began to wait for sites that it needs: for their administrators, their queues, or other jobs.
+                  Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                 type: string
                 minLength: 20
                 maxLength: 35
@@ -2682,6 +2695,16 @@ spec:
                     description: StorageClass requested for the server's volume, if any.
                     type: string
                     maxLength: 253
+              missingSites:
+                description: Sites that the result of a complete job lacks, in some or all rounds. Unset if there are none.
+                type: array
+                maxItems: 256
+                items:
+                  type: string
+                  minLength: 1
+                  maxLength: 63
+                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                x-kubernetes-list-type: atomic
               siteSummary:
                 description: Number of sites by state.
                 type: object
@@ -2705,6 +2728,10 @@ spec:
                     description: Running and total number of sites, such as 2/3, for kubectl get.
                     type: string
                     maxLength: 16
+                  missing:
+                    description: The first names in status.missingSites, for kubectl get.
+                    type: string
+                    maxLength: 1024
               sites:
                 description: State of each site of the job.
                 type: array
@@ -3118,7 +3145,7 @@ spec:
             == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose] == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference]
             == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?study.?scope.?maxJobs] == [oldSelf.spec.?study.?scope.?maxJobs] && [self.spec.?study.?scope.?vary]
             == [oldSelf.spec.?study.?scope.?vary] && [self.spec.?study.?scope.?baseline] == [oldSelf.spec.?study.?scope.?baseline] && [self.spec.?study.?scope.?validUntil]
-            == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?imageDigest] == [oldSelf.spec.?study.?scope.?imageDigest]
+            == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?pinnedImage] == [oldSelf.spec.?study.?scope.?pinnedImage]
             && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
             && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
             && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
@@ -3166,6 +3193,9 @@ spec:
       type: string
     - name: Duration
       jsonPath: .status.duration
+      type: string
+    - name: Missing
+      jsonPath: .status.siteSummary.missing
       type: string
     - name: ETA
       jsonPath: .status.progress.etaSeconds

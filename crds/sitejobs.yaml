@@ -231,13 +231,13 @@ spec:
                         maxLength: 35
                         pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                         format: date-time
-                      imageDigest:
-                        description: 'Digest that the image''s tag stands for. Sites run this digest under a study approval. `fedjob submit` looks
-                          it up; an image with a digest needs none. Allowed: sha256: followed by 64 hexadecimal digits.'
+                      pinnedImage:
+                        description: 'The job''s image followed by @ and its digest, which sites run under a study approval. `fedjob submit` looks
+                          it up, unless the image has a digest. Allowed: an image reference without spaces.'
                         type: string
-                        minLength: 71
-                        maxLength: 71
-                        pattern: ^sha256:[0-9a-f]{64}$
+                        minLength: 1
+                        maxLength: 512
+                        pattern: ^[^\s\x00]+$
               workflow:
                 description: Algorithm of the job.
                 type: object

@@ -679,6 +679,55 @@ spec:
                 - rule: self.all(entry, !has(entry.budget) || self.all(other, other.claim != entry.claim || has(other.budget) && other.budget
                     == entry.budget))
                   message: 'budget: must be the same for all entries with the same claim'
+              catalog:
+                description: 'Datasets to publish, each name once. The hub shows one to the namespaces of the rules that allow it. Default: none.'
+                type: array
+                maxItems: 256
+                items:
+                  description: The description of a dataset, for the authors of jobs.
+                  type: object
+                  required:
+                  - name
+                  properties:
+                    name:
+                      description: 'Name of the dataset in spec.data of the SitePolicy. Allowed: lower-case letters, digits and ''-'', starting
+                        and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    description:
+                      description: 'Plain text, such as the cohort and the names of its files. Default: none.'
+                      type: string
+                      maxLength: 2000
+                    schema:
+                      description: 'Frictionless Table Schema, as JSON text. Default: none. Allowed: the text of a schema.json, such as a block
+                        after `schema: |`.'
+                      type: string
+                      maxLength: 65536
+                x-kubernetes-list-type: atomic
+              webhook:
+                description: 'Chat channel that is told about jobs that wait for approval. Default: none.'
+                type: object
+                required:
+                - secret
+                properties:
+                  secret:
+                    description: 'Secret in the policy''s namespace, with the https URL under the key url, and optionally the server''s CA under
+                      ca.crt. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                  consoleUrl:
+                    description: 'Address of the site''s console, for links. Default: console.url of the chart or of site.yaml. Allowed: a URL,
+                      such as https://fedjob.example.org.'
+                    type: string
+                    maxLength: 512
+                    pattern: ^https?://([A-Za-z0-9.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9_-]+)*/?$
+                  direct:
+                    description: 'Whether to bypass the proxy, as for an internal chat server. Default: false.'
+                    type: boolean
               budgets:
                 description: 'Privacy budgets that entries of data refer to, each name once. They need pods.stateClaim. Default: none.'
                 type: array
@@ -1013,6 +1062,9 @@ spec:
                       enum:
                       - Allow
                       - Forbid
+                    publish:
+                      description: 'Whether the hub and the rule''s namespaces see its name, images, workflows and approval. Default: false.'
+                      type: boolean
                     validUntil:
                       description: 'Expiry time of the rule. Default: never. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                       type: string
@@ -1202,6 +1254,16 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
+              announced:
+                description: Digests of the waiting requests that spec.webhook has been told about.
+                type: array
+                maxItems: 2048
+                items:
+                  type: string
+                  minLength: 1
+                  maxLength: 63
+                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                x-kubernetes-list-type: atomic
               podDefaults:
                 description: The operator's settings for pods, with which `fedjob site download` and `fedjob audit` start a pod like a client.
                 type: object

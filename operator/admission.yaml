@@ -28,7 +28,9 @@ spec:
   - name: history
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.startsWith("fj-history.")
   - name: ledger
-    expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head", "fj-studies"]
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head"]
+  - name: studies
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name == "fj-studies"
   validations:
   - message: the operator may only write objects named fj-*, its CA and site keys
     expression: variables.authority || variables.siteKey || variables.written.metadata.name.startsWith("fj-")
@@ -40,7 +42,7 @@ spec:
     expression: >-
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
-      || variables.audit || variables.auditArchive || variables.ledger || variables.history
+      || variables.audit || variables.auditArchive || variables.ledger || variables.history || variables.studies
   - message: the operator may only add records to a site's history, which have no owner
     expression: '!variables.history || (oldObject == null && object.metadata.?ownerReferences.orValue([]).size() == 0)'
   - message: the only ConfigMaps that the operator may delete are those of an audit log

@@ -13,9 +13,10 @@ from aiohttp import web
 
 from fedjob.api.limits import DENIAL_REASON
 from fedjob.cluster.errors import ApiFailure, ClusterError
+from fedjob.cluster.sites import studies
 from fedjob.cluster.sites.records import read_earlier
 from fedjob.cluster.sites.site import await_verdict, enforce_denial, record
-from fedjob.trust.approvals import answers
+from fedjob.trust.approvals import answers, proposal
 from fedjob.trust.approvals.review import Summary, review, summarize
 from fedjob.trust.approvals.state import State
 from fedjob.trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError
@@ -32,15 +33,20 @@ log = logging.getLogger(__name__)
 
 _NAME: Final = "{name:[a-z0-9][a-z0-9.-]{0,252}}"
 _JOB: Final = f"inbox/{_NAME}"
+_STUDY: Final = f"inbox/studies/{_NAME}"
 _VERDICT_SECONDS: Final = 3.0
 
 
 @dataclass(frozen=True)
 class Row:
-    """A job in the inbox. summary: None if this version cannot read the job."""
+    """A job in the inbox. summary: None if this version cannot read the job.
+
+    study_jobs: the number of waiting jobs that it stands for, if its study can be approved at once.
+    """
 
     job: StoredJob
     summary: Summary | None
+    study_jobs: int = 0
 
 
 class _InvalidReasonError(ValueError):
@@ -61,6 +67,8 @@ class SitePages:
             Route("GET", "inbox", self._show_inbox, "Inbox"),
             Route("GET", _JOB, self._show_job),
             Route("POST", _JOB, self._decide),
+            Route("GET", _STUDY, self._show_study),
+            Route("POST", _STUDY, self._withdraw),
             Route("GET", "history", history.show_list, "History"),
             Route("GET", f"history/{_NAME}", history.show_record),
             Route("GET", "audit", audit.show, "Audit log"),
@@ -72,18 +80,29 @@ class SitePages:
         search = read_search(query)
         policy = await self.source.site.get_policy()
         sections = inbox.sort_into_sections(await self.source.list_entries(), search)
+        register = await self.source.site.read_studies()
+        now = self.source.site.read_time()
+        waiting = [entry.job for entry in sections["waiting"]]
+        groups = await asyncio.to_thread(proposal.group_by_study, waiting, policy.spec, register, now)
+        followers = {job.name for _, *others in groups.values() for job in others}
+        sections["waiting"] = [entry for entry in sections["waiting"] if entry.job.name not in followers]
+
         pages = {}
         for section, entries in sections.items():
             page = select_page(entries, query, section)
-            rows = [self._describe_row(entry, policy) for entry in page.items]
+            rows = [self._describe_row(entry, policy, len(groups.get(entry.job.name, ()))) for entry in page.items]
             pages[section] = Page(rows, page.first, page.total, page.previous, page.following)
         link = self.source.describe_link(policy)
         budgets = inbox.list_budgets(policy)
-        return visit.show("inbox", pages=pages, search=search, policy=policy, link=link, budgets=budgets)
+        in_force = proposal.list_in_force(register, policy.spec, now)
+        approved = [each for each in in_force if search.casefold() in each.title.casefold()]
+        return visit.show(
+            "inbox", studies=approved, pages=pages, search=search, policy=policy, link=link, budgets=budgets
+        )
 
-    def _describe_row(self, entry: inbox.Entry, policy: StoredPolicy) -> Row:
+    def _describe_row(self, entry: inbox.Entry, policy: StoredPolicy, study_jobs: int) -> Row:
         try:
-            return Row(entry.job, summarize(entry.job, policy, self.source.site.read_time()))
+            return Row(entry.job, summarize(entry.job, policy, self.source.site.read_time()), study_jobs)
         except UnreadableError:
             return Row(entry.job, None)
 
@@ -99,7 +118,8 @@ class SitePages:
         policy = await site.get_policy()
         others = [entry.job for entry in await self.source.list_entries()]
         earlier = [] if visit.is_refresh else await read_earlier(site, job)
-        found = await asyncio.to_thread(review, job, policy, site.read_time(), others, earlier)
+        register = await site.read_studies() if job.has_scope else None
+        found = await asyncio.to_thread(review, job, policy, site.read_time(), others, earlier, register)
         # Repeated with every refresh, so that the page shows whether the script could be stopped.
         stop_remedy = await enforce_denial(site, job)
         return visit.show(
@@ -136,6 +156,8 @@ class SitePages:
             return _build_patch(visit, current, summarize(current, policy, site.read_time()).state)
 
         try:
+            if "study" in visit.form:
+                return await self._decide_on_study(visit, job)
             stored, is_recorded = await record(site, job, build_patch)
         except _InvalidReasonError as e:
             return await self._show_job(visit, str(e))
@@ -148,6 +170,48 @@ class SitePages:
             stored = await await_verdict(site, stored, _VERDICT_SECONDS) or stored
         await enforce_denial(site, stored)
         return visit.redirect(f"inbox/{job.name}")
+
+    async def _decide_on_study(self, visit: Visit, job: StoredJob) -> web.Response:
+        site, form, by = self.source.site, visit.form, visit.person.name
+        if form.get("decision") != "Approved":
+            await studies.deny(site, job, form["study"], by, _read_reason(form.get("reason", "")))
+            return visit.redirect(f"inbox/{job.name}")
+        approval = await studies.approve(site, job, form["study"], by)
+        log.info("approved a study", extra={"job": job.job, "person": by, "digest": form["study"]})
+        await studies.await_first_job(site, approval.id, studies.OPERATOR_SECONDS)
+        return visit.redirect(f"inbox/studies/{approval.id}")
+
+    async def _show_study(self, visit: Visit, error: str = "") -> web.Response:
+        """Show the approval of a study. error: about the reason in the form that was sent."""
+        site = self.source.site
+        policy = await site.get_policy()
+        approval = (await site.read_studies()).find(visit.request.match_info["name"])
+        terms = approval and proposal.describe(approval, policy.spec, site.read_time())
+        if approval is None or terms is None:
+            raise not_found()
+        # Repeated with every refresh, so that the page shows whether the scripts could be stopped.
+        stop_remedy = await studies.enforce_withdrawal(site, terms.id) if approval.withdrawal else None
+        entries = [each for each in await self.source.list_entries() if each.job.study_approval == terms.id]
+        return visit.show(
+            "approved_study",
+            400 if error else 200,
+            terms=terms,
+            approval=approval,
+            jobs=sorted((each.job for each in entries), key=lambda job: job.job),
+            stop_remedy=stop_remedy,
+            most_reason_characters=DENIAL_REASON.value,
+            reason=visit.form.get("reason", ""),
+            error=error,
+        )
+
+    async def _withdraw(self, visit: Visit) -> web.Response:
+        study = visit.request.match_info["name"]
+        try:
+            reason = _read_reason(visit.form.get("reason", ""))
+        except _InvalidReasonError as e:
+            return await self._show_study(visit, str(e))
+        await studies.withdraw(self.source.site, study, visit.person.name, reason)
+        return visit.redirect(f"inbox/studies/{study}")
 
 
 def _build_patch(visit: Visit, job: StoredJob, state: State) -> answers.Patch | None:

@@ -176,6 +176,8 @@ _STATES: Final[Mapping[str, tuple[str, Tone]]] = {
     "Suspending": ("Pausing", "soft"),
     "Removed": ("Removed", "soft"),
     "NeedsApproval": ("Waiting for approval", "warn"),
+    "WaitingForDecisions": ("Waiting for its sites", "warn"),
+    "Queued": ("Starting", "busy"),
     "WaitingForSite": ("Waiting for its turn", "warn"),
     "WaitingForTurn": ("Waiting for its turn", "warn"),
     "WaitingForQueue": ("Waiting for computers", "warn"),
@@ -213,6 +215,7 @@ _LAST_WAITS: Final = {
 _OTHER_TROUBLE: Final = "The study does not run at this site. Show the details to your data scientist."
 _TOO_FEW_SITES: Final = "Too few sites are ready to train. The list below says why for each site."
 _OBSTACLES_BY_REASON: Final = {
+    "WaitingForDecisions": "The study starts once every site has decided. The list below shows who has not.",
     "NoSiteYet": _TOO_FEW_SITES,
     "WaitingForSites": _TOO_FEW_SITES,
     "Suspended": "The study is paused. Your data scientist can resume it.",
@@ -321,6 +324,9 @@ def describe_entry(entry: Entry) -> str:
             return _ENDS.get(str(facts.get("reason")), "The study's program was stopped.")
         case "operator", "policy":
             return f"The site's policy was {str(facts.get('reason', 'changed')).lower()}."
+        case "operator", "study":
+            decision = str(facts.get("reason")).lower()
+            return f"A whole study was {decision} by {facts.get('approver') or 'a person'}: {facts.get('title')}"
         case "operator", "charge":
             return f"ε {facts.get('cost')} was charged to the privacy budget {facts.get('budget')}."
         case "operator", "release":

@@ -8,6 +8,7 @@ import pytest
 
 from fedjob.api import limits
 from fedjob.local.ports import reserve_port
+from fedjob.trust.approvals import register
 from fedjob.trust.audit import verification
 from fedjob.trust.audit.logs import Logs
 from fedjob.trust.policy import signing, tokens
@@ -362,3 +363,29 @@ def test_the_history_shows_a_deleted_job_with_its_text_as_text(site, visitor):
     wait_until(lambda: "Approved by officer" in visitor.get("audit?search=2026-117").text)
     site.assign("deleted")
     assert "differs from that of the approved job team-a/deleted" in visitor.get("inbox/deleted").text
+
+
+def test_a_study_is_one_entry_whose_words_stay_text_and_whose_form_counts_once(site, visitor):
+    metadata = {"name": register.NAME, "namespace": NAMESPACE}
+    site.database.create(
+        {**register.Register().to_patch(), "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
+    )
+    vary = [{"field": "trainer.env.NOTE", "values": ["a", MARKUP]}]
+    scope = {"maxJobs": 2, "vary": vary, "pinnedImage": f"{TRAINER['image']}@sha256:{'a' * 64}"}
+    for number, note in enumerate(vary[0]["values"]):
+        trainer = {**TRAINER, "env": [{"name": "NOTE", "value": note}]}
+        site.assign(f"series-{number}", study={"title": MARKUP, "scope": scope}, trainer=trainer)
+    inbox = visitor.get("inbox?search=series-")
+    assert "a study with 2 waiting jobs" in inbox.text
+    assert "series-1" not in inbox.text
+
+    page = visitor.get("inbox/series-0")
+    digest = next(attributes["value"] for _, attributes in page.elements if attributes.get("name") == "study")
+    approved = visitor.submit(page.find_form("Approved"), study=digest)
+    assert f"Approved by {APPROVER}" in approved.text
+    withdrawn = visitor.submit(approved.forms[-1], reason="<img src=x>")
+    assert "Reason: <img src=x>" in withdrawn.text
+    assert visitor.submit(page.find_form("Approved"), study=digest).status == 409
+    for each in (inbox, page, approved, withdrawn):
+        assert "img" not in dict(each.elements)
+        assert "\u202e" not in each.text

@@ -48,7 +48,7 @@ Raw = Mapping[str, Any]
 STOPPED: Final = 143  # exit code after SIGTERM
 
 _WITH_RESULT = (0, 1)  # exit codes of a server
-_WITHOUT_PODS = frozenset({"Suspended", "Resuming", "WaitingForTurn"})  # reasons of the condition Admitted
+_WITHOUT_PODS = frozenset({"Suspended", "Resuming", "WaitingForTurn", "Queued"})  # reasons of the condition Admitted
 _WITHOUT_MODEL = frozenset({"WaitingForUpload", "WaitingForJob", "CopyingModel", "CopyFailed"})  # likewise
 _MAX_WORDS = 1000
 _UNKNOWN = ("Unknown", "", "")
@@ -334,12 +334,13 @@ class Entry:
     """A FederatedJob in the queue of its namespace. since: sort key, the oldest job first.
 
     turn: "holds" if the job may have pods, "waits" if it is queued, "" if it has ended, is suspended, was refused or
-    lacks its initial model. awaits, awaited_uid: the job whose model it has yet to copy, and its UID once it is known.
+    lacks its initial model. "asks": it has left the queue until its sites have decided.
+    awaits, awaited_uid: the job whose model it has yet to copy, and its UID once it is known.
     """
 
     sites: frozenset[str]
     since: tuple[str, str]
-    turn: Literal["holds", "waits", ""]
+    turn: Literal["holds", "waits", "asks", ""]
     over: bool = False
     awaits: str = ""
     awaited_uid: str = ""
@@ -754,7 +755,7 @@ def _over(raw: Raw) -> bool:
     return "deletionTimestamp" in raw["metadata"] or any(ended)
 
 
-def _turn(raw: Raw) -> Literal["holds", "waits", ""]:
+def _turn(raw: Raw) -> Literal["holds", "waits", "asks", ""]:
     if _over(raw):
         return ""
     status, spec = raw.get("status") or {}, raw.get("spec") or {}
@@ -762,6 +763,8 @@ def _turn(raw: Raw) -> Literal["holds", "waits", ""]:
         return ""
     if condition(raw, "Admitted")[1] in _WITHOUT_MODEL:
         return ""
+    if condition(raw, "Admitted")[1] == "WaitingForDecisions":
+        return "asks"
     if status.get("startTime") and condition(raw, "Admitted")[1] not in _WITHOUT_PODS:
         return "holds"
     return "" if spec.get("suspend") else "waits"

@@ -16,6 +16,7 @@ from fedjob.cluster.sites.site import Site
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob.trust.approvals import history
+from fedjob.trust.approvals import register as studies
 from fedjob.trust.approvals.answers import Patch
 from fedjob.trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from fedjob_operator import names
@@ -86,6 +87,15 @@ class MachineSite:
         """See `Site.remove_record`."""
         self.database.remove(await self.read_record(name))
 
+    async def read_studies(self) -> studies.Register:
+        """See `Site.read_studies`."""
+        return studies.read_register(await self.read_record(studies.NAME))
+
+    async def write_studies(self, register: studies.Register) -> bool:
+        """See `Site.write_studies`."""
+        raw = await self.read_record(studies.NAME)
+        return bool(raw) and self._patch(raw, register.to_patch()) is not None
+
     async def get_policy(self) -> StoredPolicy:
         """See `Site.get_policy`."""
         raw = site_policy.read(self.database)
@@ -96,8 +106,12 @@ class MachineSite:
 
     async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
         """See `Site.patch`."""
+        patched = self._patch(job.raw, patch)
+        return None if patched is None else StoredJob(patched)
+
+    def _patch(self, raw: Raw, patch: Patch) -> Raw | None:
         try:
-            return StoredJob(self.database.patch(job.raw, patch, _MANAGER))
+            return self.database.patch(raw, patch, _MANAGER)
         except ApiError as e:
             if not (e.conflict or e.gone):
                 raise

@@ -33,14 +33,19 @@ class Browser:
     axe: str
     faults: list[str] = field(default_factory=list)
 
-    def log_in(self, url: str, user: str) -> Any:
-        """Return the page of a new browser profile, after a login at Keycloak."""
+    def open(self, url: str) -> Any:
+        """Return a page in a new browser profile."""
         context = self.chromium.new_context(viewport=_DESKTOP, ignore_https_errors=True)
         context.set_default_timeout(120_000 * SCALE)
         context.on("dialog", lambda dialog: self.faults.append(f"a script has run: {dialog.message}"))
         context.on("weberror", lambda error: self.faults.append(str(error.error)))
         page = context.new_page()
         page.goto(url)
+        return page
+
+    def log_in(self, url: str, user: str) -> Any:
+        """Return the page of a new browser profile, after a login at Keycloak."""
+        page = self.open(url)
         page.fill("#username", user)
         page.fill("#password", PASSWORD)
         page.click("#kc-login")

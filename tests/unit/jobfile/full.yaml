@@ -16,7 +16,7 @@ spec:
       vary: [{field: workflow.seed, min: 0.0, max: 9.0}, {field: workflow.rounds, values: ["10", "20"]}]
       baseline: true
       validUntil: "2030-01-31T12:00:00Z"
-      imageDigest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
+      pinnedImage: registry.example/digits:1@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
   workflow:
     type: FedAvg
     rounds: 10
@@ -88,6 +88,7 @@ spec:
     rules:
       - {name: bad-data, onExitCodes: {operator: In, values: [42, 43]}, action: FailSite}
       - {name: memory, role: Server, onReasons: [OOMKilled], action: FailJob}
+  startWhen: Quorum
   startDeadlineSeconds: 40
   activeDeadlineSeconds: 50
   suspend: true

@@ -93,6 +93,8 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "spec.privacy.differential.calibration.rounds",
         "spec.tracking.[].type",
         "spec.study.title",
+        "spec.study.scope.maxJobs",
+        "spec.study.scope.vary.[].field",
     ]
 
 

@@ -5,7 +5,7 @@ from typing import Annotated, Final
 
 from pydantic import Field
 
-from fedjob.api.v1alpha1.fields import Broken, Part, Sha256, Timestamp
+from fedjob.api.v1alpha1.fields import Broken, ImageName, Part, Timestamp
 
 VARIABLE_FIELD: Final = (
     r"^(trainer\.env\.[A-Za-z_][A-Za-z0-9_]*|trainer\.command\[[1-9][0-9]{0,2}\]|workflow\.(seed|rounds|type)"
@@ -53,10 +53,10 @@ class StudyScope(Part):
     valid_until: Timestamp | None = Field(
         default=None, description="End of the approval, at most a year after it is given. Default: after 30 days."
     )
-    image_digest: Sha256 | None = Field(
+    pinned_image: ImageName | None = Field(
         default=None,
-        description="Digest that the image's tag stands for. Sites run this digest under a study approval. "
-        "`fedjob submit` looks it up; an image with a digest needs none.",
+        description="The job's image followed by @ and its digest, which sites run under a study approval. "
+        "`fedjob submit` looks it up, unless the image has a digest.",
     )
 
 

@@ -26,7 +26,9 @@ _LIST_EXIT_CODES = (
     "Exit codes: 0 success, 2 invalid option or ambiguous name, 3 cluster unreachable, request denied, or site or job "
     "not found, 130 interrupted."
 )
-_JOB_HELP = "The job's name, NAMESPACE/NAME with its namespace at the hub, or the name of its SiteJob."
+_JOB_HELP = (
+    "The job's name, NAMESPACE/NAME with its namespace at the hub, the name of its SiteJob, or an approved study's ID."
+)
 DEFAULT_TIMEOUT = "15s"
 _PANEL = "At a site"
 
@@ -121,7 +123,8 @@ def approve(
 ) -> None:
     """Show a job that waits at a site, ask, and approve exactly what was shown. Also lifts a denial.
 
-    If the job changes in between, nothing is approved. The hub is told your Kubernetes user name. To approve a site
+    If the job's study declares a scope, the question is about all its jobs. If the job changes in between,
+    nothing is approved. The hub is told your Kubernetes user name. To approve a site
     that joins a hub, use `fedjob site approve`.
 
     Example: `fedjob approve digits -n hospital-a --full`
@@ -144,7 +147,8 @@ def deny(
 ) -> None:
     """Show a job at a site, ask, and deny it. A running job stops, under any rule.
 
-    The hub is told the reason and your Kubernetes user name. `fedjob approve` lifts the denial.
+    The hub is told the reason and your Kubernetes user name. `fedjob approve` lifts the denial. With the ID of an
+    approved study, this command withdraws that approval.
 
     Example: `fedjob deny digits -n hospital-a --reason "not covered by the ethics approval"`
     """
@@ -184,8 +188,9 @@ def run_approve(
         review = place.write_command("approvals", "JOB")
         refuse(f"no terminal to ask for confirmation; pass --digest with the digest from `{review}`")
     from . import deciding
+    from .request import Request
 
-    request = deciding.Request(place, job, digest, full, seconds, output)
+    request = Request(place, job, digest, full, seconds, output)
     raise typer.Exit(deciding.approve(request, lifts_denial=lift_denial))
 
 
@@ -196,6 +201,7 @@ def run_deny(
     seconds = parse_duration("--timeout", timeout) or 0
     from ...trust.approvals.answers import check_reason
     from . import deciding
+    from .request import Request
 
     try:
         check_reason(reason)
@@ -203,7 +209,7 @@ def run_deny(
         refuse(f"--reason: {e}")
     if digest is None and not yes and not sys.stdin.isatty():
         refuse("no terminal to ask for confirmation; pass --digest, or --yes to deny the job as it is now")
-    request = deciding.Request(place, job, digest, full, seconds, output)
+    request = Request(place, job, digest, full, seconds, output)
     raise typer.Exit(deciding.deny(request, reason, asks=digest is None and not yes))
 
 

@@ -10,22 +10,19 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal
 
-import typer
-
-from ...base.terminal import confirmed, say
+from ...base.terminal import say
 from ...base.text.formatting import seconds_text
 from ...base.text.sanitize import one_line
-from ...cluster.errors import EXIT_CLUSTER, EXIT_TIMEOUT, EXIT_USAGE, ApiFailure, ClusterError, Unreachable
-from ...cluster.sites.site import Place, Site, await_verdict, enforce_denial, find_job, record
+from ...cluster.errors import EXIT_CLUSTER, EXIT_TIMEOUT, ApiFailure, ClusterError, Unreachable
+from ...cluster.sites.site import Site, await_verdict, enforce_denial, find_job, record
 from ...trust.approvals import answers
 from ...trust.approvals.review import Review, Summary, summarize
 from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
 from ...trust.approvals.stored import StoredJob, UnreadableError
-from .. import EXIT_INTERRUPTED
 from ..cluster.runner import refuse
-from ..options import Output
-from . import showing
+from . import deciding_studies, showing
 from .list_text import to_document
+from .request import Request, confirm
 
 EXIT_REFUSED: Final = 1
 _MOST_MESSAGE_BYTES: Final = 1000
@@ -34,18 +31,6 @@ _STOP_SECONDS: Final = 2  # that the operator gets to stop a denied job itself
 Decision = Literal["Approved", "Denied"]
 # From a job, its state and the user's name.
 BuildPatch = Callable[[StoredJob, State, str | None], answers.Patch | None]
-
-
-@dataclass(frozen=True)
-class Request:
-    """The options of both commands. name: of the job. digest: the one that the user has named, if any."""
-
-    place: Place
-    name: str
-    digest: str | None
-    is_full: bool
-    timeout_seconds: int
-    output: Output
 
 
 @dataclass(frozen=True)
@@ -68,6 +53,8 @@ class Outcome:
 def approve(request: Request, *, lifts_denial: bool) -> int:
     """Approve a job, and return the exit code. lifts_denial: as the option says; a question can allow it too."""
     try:
+        if proposed := deciding_studies.find_proposal(request):
+            return deciding_studies.approve(request, *proposed)
         outcome = _approve(request, lifts_denial=lifts_denial)
     except answers.JobRefusedError as e:
         why = one_line(str(e), _MOST_MESSAGE_BYTES)
@@ -108,7 +95,19 @@ def _approve(request: Request, *, lifts_denial: bool) -> Outcome:
 
 
 def deny(request: Request, reason: str, *, asks: bool) -> int:
-    """Deny a job, and return the exit code. asks: show it, and ask first."""
+    """Deny a job or a study, and return the exit code. asks: show it, and ask first."""
+    if terms := showing.find_study(request.place, request.name):
+        return deciding_studies.withdraw(request, terms, reason, asks=asks)
+    try:
+        if (asks or request.digest) and (proposed := deciding_studies.find_proposal(request)):
+            return deciding_studies.deny(request, *proposed, reason)
+        outcome = _deny(request, reason, asks=asks)
+    except answers.JobChangedError:
+        refuse(f"nothing was denied: {_explain_change(request)}; to deny it unseen, use only --yes", EXIT_CLUSTER)
+    return _report(request, outcome)
+
+
+def _deny(request: Request, reason: str, *, asks: bool) -> Outcome:
     shown_job = None
     digest = request.digest
     if asks:
@@ -122,11 +121,7 @@ def deny(request: Request, reason: str, *, asks: bool) -> int:
     def deny_job(job: StoredJob, state: State, by: str | None) -> answers.Patch | None:
         return answers.deny(job, state, digest or job.digest, by, reason)
 
-    try:
-        outcome = _decide(request, shown_job, "Denied", deny_job)
-    except answers.JobChangedError:
-        refuse(f"nothing was denied: {_explain_change(request)}; to deny it unseen, use only --yes", EXIT_CLUSTER)
-    return _report(request, outcome)
+    return _decide(request, shown_job, "Denied", deny_job)
 
 
 def _explain_change(request: Request) -> str:
@@ -141,12 +136,7 @@ def _read(request: Request) -> tuple[StoredJob, Review]:
 def _ask(request: Request, shown: Review, question: str, participle: str) -> None:
     """Show a job beside the question, on stderr. Exit unless the answer is yes."""
     showing.print_review(shown, is_full=request.is_full, err=True)
-    try:
-        is_confirmed = confirmed(f"\n{question}")
-    except typer.Abort:  # its exit code would be that of a refusal
-        refuse(f"\nnothing was {participle}", EXIT_INTERRUPTED)
-    if not is_confirmed:
-        refuse(f"nothing was {participle}", EXIT_USAGE)
+    confirm(question, participle)
 
 
 def _decide(request: Request, shown_job: StoredJob | None, decision: Decision, build_patch: BuildPatch) -> Outcome:

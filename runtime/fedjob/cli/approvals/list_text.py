@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime
 from typing import Any, Final
 
 from pydantic.alias_generators import to_camel
 
-from ...base.text.formatting import seconds_text
+from ...base.text.formatting import plural, seconds_text
 from ...base.text.reveal import reveal
 from ...trust.approvals.history import Record
+from ...trust.approvals.proposal import Terms
 from ...trust.approvals.review import Summary
 from ...trust.approvals.state import ACCEPTED, Submitter
 from ...trust.policy.budgets import shown
@@ -22,18 +23,30 @@ _MOST_NAME_CHARACTERS: Final = 32
 _MOST_STUDY_CHARACTERS: Final = 80
 
 
-def render_list(summaries: Sequence[Summary], now: datetime) -> str:
-    """Return a row for each job. The submitter comes last, where its text cannot pass for another column."""
+def render_list(summaries: Sequence[Summary], now: datetime, group_sizes: Mapping[str, int] | None = None) -> str:
+    """Return a row for each job. The submitter comes last, where its text cannot pass for another column.
+
+    group_sizes: the number of waiting jobs that a SiteJob stands for, by its name.
+    """
     has_namesakes = len({each.job for each in summaries}) < len(summaries)
     rows = [["JOB", "SITEJOB", "SITE", "STATE", "AGE", "WORKFLOW", "DATA", "COST", "SUBMITTER"]]
     for each in summaries:
         age = _format_age(max(int((now - each.created).total_seconds()), 0))
         what = [each.workflow, each.data_name or "-", _describe_cost(each)]
-        rows.append(
-            [each.job, each.site_job, each.site, _name_state(each), age, *what, _name_submitter(each.submitter)]
-        )
+        size = (group_sizes or {}).get(each.site_job)
+        state = _name_state(each) + (f" (study, {plural(size, 'job')})" if size else "")
+        rows.append([each.job, each.site_job, each.site, state, age, *what, _name_submitter(each.submitter)])
     if not has_namesakes:
         rows = [[job, *rest] for job, _, *rest in rows]
+    return table.text(rows)
+
+
+def render_studies(studies: Sequence[Terms]) -> str:
+    """Return a row for each approved study."""
+    rows = [["APPROVED STUDY", "JOBS", "ENDS (UTC)", "BY", "TITLE"]]
+    for each in studies:
+        texts = [_quote(each.by) if each.by else "-", _quote(each.title, _MOST_STUDY_CHARACTERS)]
+        rows.append([reveal(each.id), f"{each.used_jobs}/{each.max_jobs}", f"{each.until:%Y-%m-%d %H:%M}", *texts])
     return table.text(rows)
 
 

@@ -17,6 +17,7 @@ from ...trust.approvals.study import Description
 from ...trust.policy.budgets import rounded_up, shown
 from ...trust.policy.explanation import Finding
 from .page import Page
+from .study_text import add_terms
 
 _SIGNS: Final = {"Kept": " ", "Removed": "-", "Added": "+"}
 _PLAIN_WORD: Final = re.compile("[A-Za-z0-9_@%+=:,./-]+")
@@ -27,7 +28,7 @@ _MOST_REFERENCES: Final = 128  # the same for variables that read the site's obj
 # Settings that have a row of their own, and routine ones. Any other appears under its path, even one added later.
 _ONLY_ON_FULL_PAGE: Final = re.compile(
     r"server\.(address|name)|serverLostSeconds|restarts\.allowed|examples|workflow\.options\.features\[\d+\]|"
-    r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|study\.\w+|workflow\.(type|rounds)"
+    r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|study\..+|workflow\.(type|rounds)"
     r"|trainer\.(image|command|env\[\d+\]|nodes|gpuType|resources\.(limits|requests)(\.\w+)?)"
     r"|privacy\.(secureAggregation|differential\.(unit|epsilon|delta))"
 )
@@ -40,15 +41,19 @@ def render_review(review: Review, columns: int, *, is_full: bool) -> str:
         _add_files(page, review.code)  # first, so that the summary stays on the screen
     _add_job(page, review)
     _add_study(page, review.study)
+    if review.why_single:
+        page.add_row("Approval", f"only for this job: {review.why_single}")
     _add_findings(page, review)
     _add_changes(page, review.state.decided, review.changes)
     _add_precedent(page, review.precedent)
-    _add_code(page, review.code)
+    _add_code(page, review.code, has_study=review.study_approval is not None)
     _add_access(page, review)
     _add_outbound(page, review)
     _add_cost(page, review)
     _add_settings(page, review)
     _add_omissions(page, review)
+    if review.study_approval is not None:
+        add_terms(page, review.study_approval)  # last, so that it is on the screen beside the question
     page.add_heading(f"Digest {review.digest}")
     return "\n".join(page.lines)
 
@@ -217,7 +222,7 @@ def _add_changed_file(page: Page, file: ChangedFile, most_lines: int) -> int:
     return len(lines)
 
 
-def _add_code(page: Page, code: Code) -> None:
+def _add_code(page: Page, code: Code, *, has_study: bool) -> None:
     page.add_heading("Code")
     if code.is_pinned:
         name, _, image_digest = code.image.partition("@")
@@ -225,7 +230,10 @@ def _add_code(page: Page, code: Code) -> None:
         page.add_text(image_digest)  # beside a label, it would not fit on a line
     else:
         page.add_row("Image", _format_word(code.image))
-        page.add_row("", "NOT PINNED: anyone who may push this tag can change what runs, without a new approval")
+        unless = " unless you approve the whole study" if has_study else ""
+        page.add_row(
+            "", f"NOT PINNED{unless}: anyone who may push this tag can change what runs, without a new approval"
+        )
     page.add_row("Packages", "those of the image, which this command does not inspect; fedjob installs no others")
     command = " ".join(map(_format_word, code.command))
     page.add_row("Command", "".join(page.shorten(command, _MOST_MESSAGE_CHARACTERS)))

@@ -18,13 +18,16 @@ from ...cluster.sites import records
 from ...cluster.sites.site import Place, Site, find_job
 from ...trust.approvals import answers
 from ...trust.approvals.history import History, Record
+from ...trust.approvals.proposal import ID_PREFIX, Terms, describe, group_by_study, list_in_force
 from ...trust.approvals.review import Review, Summary, review, summarize
 from ...trust.approvals.state import NEEDS_APPROVAL
 from ...trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ..cluster.runner import refuse
 from ..options import Output
-from .list_text import render_history, render_list, to_document
+from .list_text import render_history, render_list, render_studies, to_document
+from .page import Page
 from .review_text import render_review
+from .study_text import add_terms
 
 _USUAL_COLUMNS: Final = 80
 _FEWEST_COLUMNS: Final = 40
@@ -36,7 +39,7 @@ class _Listing:
     """The jobs of a site.
 
     where: see `Site.where`. unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
-    other clusters, for which the namespace has the hub's copies.
+    other clusters, for which the namespace has the hub's copies. studies: the approvals in force. groups: see `group_by_study`.
     """
 
     where: str
@@ -46,6 +49,8 @@ class _Listing:
     unreadable: dict[str, str] = field(default_factory=dict)
     hidden: int = 0
     remote_sites: set[str] = field(default_factory=set)
+    studies: list[Terms] = field(default_factory=list)
+    groups: dict[str, list[StoredJob]] = field(default_factory=dict)
 
 
 def show_list(place: Place, output: Output, *, everything: bool) -> None:
@@ -53,9 +58,15 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
     listing = place.run(partial(_read_listing, everything=everything))
     summaries = sorted(listing.summaries, key=lambda each: (each.created, each.site_job))
     if output == "json":
-        print_json({"jobs": [to_document(each) for each in summaries], "unreadable": listing.unreadable})
-    elif summaries:
-        say(render_list(summaries, listing.now))
+        studies = {"studies": [to_document(each) for each in listing.studies]} if listing.studies else {}
+        print_json({"jobs": [to_document(each) for each in summaries], "unreadable": listing.unreadable, **studies})
+    elif summaries or listing.studies:
+        followers = {job.name for _, *others in listing.groups.values() for job in others}
+        rows = [each for each in summaries if each.site_job not in followers]
+        sizes = {name: len(jobs) for name, jobs in listing.groups.items()}
+        tables = [render_list(rows, listing.now, sizes)] if rows else []
+        tables += [render_studies(listing.studies)] if listing.studies else []
+        say("\n\n".join(tables))
     _print_notes(listing, place, everything=everything)
     if summaries and output != "json":
         say(f"\nreview a job with: {place.write_command('approvals', 'JOB')}", err=True)
@@ -64,13 +75,19 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
 async def _read_listing(site: Site, *, everything: bool) -> _Listing:
     policy = await site.get_policy()
     listing = _Listing(site.where, site.read_time(), policy)
+    scoped = []
     async for job in site.list_jobs():
+        if job.has_scope and not everything:
+            scoped.append(job)
         if job.is_remote:
             listing.remote_sites.add(job.site)
         else:
             _add_job(listing, job, everything=everything)
     if not (listing.summaries or listing.unreadable or listing.hidden):
         await site.require_site(policy)
+    register = await site.read_studies()
+    listing.studies = list_in_force(register, policy.spec, listing.now)
+    listing.groups = group_by_study(scoped, policy.spec, register, listing.now)
     return listing
 
 
@@ -112,6 +129,9 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
 
 def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     """Print one job, and the commands that decide on exactly this version."""
+    if terms := find_study(place, name):
+        _show_study(place, terms, output)
+        return
     record, found = place.run(partial(_read_job_or_record, name=name))
     if output == "json":
         print_json(to_document(found) | ({"record": record.model_dump(mode="json")} if record else {}))
@@ -127,8 +147,46 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
         commands.append(f"To approve: {place.write_command('approve', *decided_on, *lifting)}")
     if answers.needs_denial(found.state) and not found.state.has_ended:
         commands.append(f"To deny:    {place.write_command('deny', *decided_on)} --reason TEXT")
+    if found.study_approval is not None:
+        commands = ["Only this job:", *commands, ""] if commands else []
+        commands += _list_study_commands(place, found.job, found.study_approval)
     if commands:
         say("\n".join(["", *commands]))
+
+
+def find_study(place: Place, name: str) -> Terms | None:
+    """Return the study approval with this ID. A job that is named like one stays addressable as NAMESPACE/NAME."""
+
+    async def read(site: Site) -> Terms | None:
+        approval = (await site.read_studies()).find(name)
+        return describe(approval, (await site.get_policy()).spec, site.read_time()) if approval else None
+
+    return place.run(read) if name.startswith(ID_PREFIX) else None
+
+
+def _show_study(place: Place, terms: Terms, output: Output) -> None:
+    if output == "json":
+        print_json(to_document(terms))
+        return
+    print_terms(terms, err=False)
+    say("\n".join(["", *_list_study_commands(place, terms.id, terms)]))
+
+
+def _list_study_commands(place: Place, job: str, terms: Terms) -> list[str]:
+    if terms.digest is not None:
+        return [
+            f"To approve the study: {place.write_command('approve', job, '--digest', terms.digest)}",
+            f"To deny its jobs:     {place.write_command('deny', job, '--digest', terms.digest)} --reason TEXT",
+        ]
+    withdrawal = f"To withdraw the study's approval: {place.write_command('deny', terms.id)} --reason TEXT"
+    return [withdrawal] if terms.state == "Approved" else []
+
+
+def print_terms(terms: Terms, *, err: bool) -> None:
+    """Print the approval of a study. err: to stderr."""
+    page = Page(_measure_columns(), is_full=True)
+    add_terms(page, terms)
+    say("\n".join(page.lines), err=err)
 
 
 async def _read_job_or_record(site: Site, *, name: str) -> tuple[Record | None, Review]:
@@ -185,9 +243,14 @@ async def read_review(site: Site, *, name: str) -> tuple[StoredJob, Review]:
     """Return the SiteJob with this name, and its description. Raises ClusterError."""
     job = await find_job(site, name)
     policy = await site.get_policy()
-    others = [each async for each in site.list_jobs() if "budget" in each.status or "approval" in each.raw["spec"]]
+    others = [
+        each
+        async for each in site.list_jobs()
+        if "budget" in each.status or "approval" in each.raw["spec"] or each.has_scope
+    ]
+    register = await site.read_studies() if job.has_scope else None
     try:
-        return job, review(job, policy, site.read_time(), others, await records.read_earlier(site, job))
+        return job, review(job, policy, site.read_time(), others, await records.read_earlier(site, job), register)
     except UnreadableError as e:
         raise ClusterError(f"cannot read the SiteJob {job.name}: {e}") from None
 

@@ -145,6 +145,7 @@ def submit(
     sources = _read_sources(job, files, include, overrides, series)
 
     async def work(cluster: Connection) -> int:
+        from ...cluster.control.lifecycle import existing
         from ...cluster.control.submission import look_up
         from .formats import print_objects
         from .submit import check_all, submit_all, submit_one
@@ -158,7 +159,8 @@ def submit(
             else:
                 code = await submit_one(cluster, submissions[0], resume=resume, watch=watch)
         if output == "json":
-            jobs = [each.before for each in await look_up(cluster, sources, namespace) if each.before]
+            place = submissions[0].document["metadata"]["namespace"]
+            jobs = [job for each in submissions if (job := await existing(cluster, place, each.name))]
             for document in [{"apiVersion": "v1", "kind": "List", "items": jobs}] if series else jobs:
                 print_objects(document, output)
         return code

@@ -12,6 +12,7 @@ from typing import Any
 from ...base.text.formatting import names_text
 from ...jobfile import validate
 from ...results.report.differences import differences
+from ..catalogs.check import check_catalogs
 from ..client import Connection
 from ..errors import ClusterError, JobRejected, JobStateError, Unreachable
 from ..events import announce, notify
@@ -22,6 +23,7 @@ from .initial_model import prepared, upload
 from .lifecycle import apply, existing, tell_first_look
 from .manifest import Source, addressed, check_tokens, stored
 from .resume import resubmitted
+from .study import complete_studies, is_stopped
 
 _SET_BY_COMMANDS = ("suspend", "resumeAfterAttempt")
 
@@ -57,6 +59,8 @@ async def look_up(cluster: Connection, sources: Sequence[Source], namespace: str
         check_tokens(source, document)
         before = await existing(cluster, document["metadata"]["namespace"], source.job.metadata.name)
         found.append(Submission(source, document, before))
+    await check_catalogs(cluster, found[0].document["metadata"]["namespace"], [each.job for each in sources])
+    await complete_studies(cluster, [(each.document, each.before) for each in found])
     return found
 
 
@@ -117,7 +121,7 @@ async def _submit_member(cluster: Connection, submission: Submission, *, resume:
     before = submission.before
     if before is None:
         return await submit(cluster, submission)
-    if resume and _is_stopped(before):
+    if resume and is_stopped(before):
         return await _resume(cluster, submission, before)
 
     changes = submission.list_changes()
@@ -138,11 +142,6 @@ async def _resume(cluster: Connection, submission: Submission, before: Raw) -> R
             raise
         notify(str(e))  # a job that stays failed must not hold up the others
         return before
-
-
-def _is_stopped(job: Raw) -> bool:
-    is_suspended = verdict(job) is None and bool(job["spec"].get("suspend"))
-    return is_suspended or has_failed(job)
 
 
 def _describe_state(job: Raw) -> str:

@@ -13,6 +13,7 @@ from ...api.v1alpha1.policy import POLICY_NAME
 from ...base.program import program
 from ...base.text.formatting import names_text
 from ...trust.approvals import history
+from ...trust.approvals import register as studies
 from ...trust.approvals.answers import Patch
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
 from ..errors import ApiFailure, ClusterError, Unreachable
@@ -74,6 +75,20 @@ class ClusterSite:
         path = CONFIG_MAP.path(self.cluster.namespace, name)
         await self.cluster.call("DELETE", path, f"delete the record {name} {self.where}")
 
+    async def read_studies(self) -> studies.Register:
+        """See `Site.read_studies`."""
+        try:
+            return studies.read_register(await self.read_record(studies.NAME))
+        except ApiFailure as e:
+            if e.status != 403:
+                raise
+            return studies.Register(problem=f"you may not read the site's studies (list configmaps {self.where})")
+
+    async def write_studies(self, register: studies.Register) -> bool:
+        """See `Site.write_studies`."""
+        what = f"record a decision on a study in the ConfigMap {studies.NAME} {self.where}"
+        return await self._patch(CONFIG_MAP, studies.NAME, register.to_patch(), what) is not None
+
     async def _list(
         self, kind: Kind, what: str, query: list[tuple[str, str]], accept: str = "application/json"
     ) -> AsyncIterator[Raw]:
@@ -119,10 +134,14 @@ class ClusterSite:
 
     async def patch(self, job: StoredJob, patch: Patch) -> StoredJob | None:
         """See `Site.patch`."""
+        what = f"record a decision on the SiteJob {job.name} {self.where}"
+        patched = await self._patch(SITE_JOB, job.name, patch, what)
+        return None if patched is None else StoredJob(patched)
+
+    async def _patch(self, kind: Kind, name: str, patch: Patch, what: str) -> Raw | None:
         from ..client import FIELD_MANAGER, MERGE
 
-        what = f"record a decision on the SiteJob {job.name} {self.where}"
-        path = SITE_JOB.path(self.cluster.namespace, job.name)
+        path = kind.path(self.cluster.namespace, name)
         query = [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
         try:
             _, patched = await self.cluster.call("PATCH", path, what, query=query, body=patch, content=MERGE)
@@ -132,7 +151,7 @@ class ClusterSite:
             return None
         except Unreachable as e:
             raise ClusterError(f"{e}; the decision may have been recorded, so repeat this command") from e
-        return StoredJob(patched)
+        return dict(patched)
 
     async def stop_script(self, job: StoredJob) -> str:
         """See `Site.stop_script`. An approver's role need not allow it."""

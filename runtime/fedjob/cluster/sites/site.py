@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeVar
 from ...base.text.formatting import names_text
 from ...trust.approvals.answers import Patch
 from ...trust.approvals.history import History
+from ...trust.approvals.register import Register
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
 from ..errors import EXIT_USAGE, ClusterError
 
@@ -39,6 +40,12 @@ class Site(Protocol):
 
     async def remove_record(self, name: str) -> None:
         """Delete the ConfigMap of a decision."""
+
+    async def read_studies(self) -> Register:
+        """Return the register of approved studies, which has a problem if the user may not read it."""
+
+    async def write_studies(self, register: Register) -> bool:
+        """Store that register; return False if it has changed since it was read."""
 
     async def get_policy(self) -> StoredPolicy:
         """Return the site's policy, which is unknown if the user may not read it."""

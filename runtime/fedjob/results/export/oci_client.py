@@ -6,6 +6,7 @@ The package oras (0.2) does not fit uploads of an hour: it has no timeouts and n
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import ssl
 import time
@@ -39,18 +40,28 @@ _SIZE_LIMIT = (
     "the model is one layer, and registries and their proxies limit its size and upload time "
     "(GitHub's to 10 GB and 10 minutes)"
 )
+_IMAGE_TYPES = (
+    "application/vnd.oci.image.index.v1+json",
+    "application/vnd.oci.image.manifest.v1+json",
+    "application/vnd.docker.distribution.manifest.list.v2+json",
+    "application/vnd.docker.distribution.manifest.v2+json",
+)
 _LARGE_BYTES = 100_000_000  # from here, such limits are common
 
 
 @dataclass(frozen=True)
 class Reply:
-    """A reply. url: where it came from. document: its body if that is a JSON object of at most 4 MiB, else empty."""
+    """A reply. url: where it came from. document: its body if that is a JSON object of at most 4 MiB, else empty.
+
+    body: as it was sent, within the same limit.
+    """
 
     url: str
     status: int
     reason: str
     headers: Mapping[str, str]
     document: Mapping[str, Any]
+    body: bytes = b""
 
 
 class _TemporaryError(ExportError):
@@ -92,6 +103,9 @@ class _Session(requests.Session):
 
 class Repository:
     """A repository to push to. scheme: "https" or "http". tell: informs the user. Requests raise ExportError."""
+
+    _actions = "pull,push"
+    _timeout_seconds = _TIMEOUT_SECONDS
 
     def __init__(self, target: OciTarget, scheme: str, login: Login | None, tell: Callable[[str], None]) -> None:
         self.target = target
@@ -161,7 +175,7 @@ class Repository:
         if kind.lower() != "bearer" or not (realm := fields.get("realm")):
             return basic
         realm = replies.resolved(self.url, realm)
-        wanted = {"service": fields.get("service"), "scope": f"repository:{self.target.repository}:pull,push"}
+        wanted = {"service": fields.get("service"), "scope": f"repository:{self.target.repository}:{self._actions}"}
         if login and login.identity_token:
             grant = {"grant_type": "refresh_token", "refresh_token": login.identity_token, "client_id": "fedjob"}
             reply = self._follow("POST", realm, "", secret_body=True, data=wanted | grant)
@@ -207,11 +221,12 @@ class Repository:
                 f"{self.target.host} refers to {scheme}://{host_of(url)}, expected HTTPS; "
                 "ask its administrator to correct its external address"
             )
-        options |= {"auth": authorize, "stream": True, "timeout": _TIMEOUT_SECONDS}
+        options |= {"auth": authorize, "stream": True, "timeout": self._timeout_seconds}
         try:
             with _Session() as session, session.request(method, url, **options) as response:
                 self._has_replied = True
-                return Reply(url, response.status_code, response.reason, response.headers, _document(response))
+                body = _read_body(response)
+                return Reply(url, response.status_code, response.reason, response.headers, _document(body), body)
         except (OSError, ValueError) as e:  # of requests, and of http.client for an invalid header
             raise _failure(host_of(url), e, self._has_replied) from e
 
@@ -236,12 +251,30 @@ class Repository:
         return f"{text}; {cause}, log in with: docker login {self.target.login_names[0]}"
 
 
-def _document(response: requests.Response) -> Mapping[str, Any]:
+class ImageRepository(Repository):
+    """A repository in which a tag is only looked up."""
+
+    _actions = "pull"
+    _timeout_seconds = (5, 15)
+
+    def find_digest(self) -> str:
+        """Return the digest of the target's tag; for several platforms, that of their index."""
+        reply = self._request("GET", f"manifests/{self.target.tag}", headers={"Accept": ", ".join(_IMAGE_TYPES)})
+        if reply.status != 200 or reply.document.get("schemaVersion") != 2:
+            raise ExportError(f"{self.target.host} answers with HTTP {reply.status} and no manifest")
+        return f"sha256:{hashlib.sha256(reply.body).hexdigest()}"  # the header Docker-Content-Digest is optional
+
+
+def _read_body(response: requests.Response) -> bytes:
     body = b""
     for block in response.iter_content(_REPLY_BYTES):
         body += block
         if len(body) > _REPLY_BYTES:
-            return {}
+            return b""
+    return body
+
+
+def _document(body: bytes) -> Mapping[str, Any]:
     try:
         found = json.loads(body)
     except (ValueError, RecursionError):

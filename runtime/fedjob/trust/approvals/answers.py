@@ -115,9 +115,14 @@ def check_reason(reason: str) -> None:
         raise ValueError(f"has {size_bytes} bytes, expected at most {DENIAL_REASON.value}")
 
 
+def shorten_name(by: str | None) -> str | None:
+    """Return a person's name as a decision stores it."""
+    return cut(by, _MOST_NAME_BYTES) if by else None
+
+
 def _build_patch(job: StoredJob, decision: Literal["Approved", "Denied"], by: str | None, reason: str | None) -> Patch:
     """Return the patch for a decision. Its null values remove what an earlier decision has left."""
-    approval = Approval(decision=decision, digest=job.digest, by=cut(by, _MOST_NAME_BYTES) if by else None)
+    approval = Approval(decision=decision, digest=job.digest, by=shorten_name(by))
     annotations = {DENIAL_REASON_ANNOTATION: reason, REVIEWED_ANNOTATION: encode_copy(job.spec)}
     return {
         "metadata": {"resourceVersion": job.raw["metadata"]["resourceVersion"], "annotations": annotations},

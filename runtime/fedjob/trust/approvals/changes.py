@@ -20,6 +20,7 @@ from ...api.limits import COMPARED_LINES, REVIEWED_COPY
 from ...api.v1alpha1.names import REVIEWED_ANNOTATION
 from ...base.text.reveal import split_lines
 from ..policy.approval import assignment_digest
+from .scope import find_nearest, pin_image
 from .settings import list_settings
 from .stored import StoredJob, UnreadableError
 
@@ -67,12 +68,16 @@ class Changes:
 
 @dataclass(frozen=True)
 class Precedent:
-    """Another job that a person has approved. job: NAMESPACE/NAME. changes: since the version that was approved."""
+    """Another job that a person has approved. job: NAMESPACE/NAME. changes: since the version that was approved.
+
+    is_of_study: it was approved with a whole study of the same title.
+    """
 
     job: str
     created: datetime
     by: str | None
     changes: Changes
+    is_of_study: bool = False
 
 
 def encode_copy(spec: SiteJobSpec) -> str | None:
@@ -84,7 +89,7 @@ def encode_copy(spec: SiteJobSpec) -> str | None:
 
 def find_changes(job: StoredJob, earlier: Sequence[StoredJob]) -> Changes | None:
     """Return the changes since the decision in spec.approval; None if there are none, or if they are unknown."""
-    decided = job.spec.approval
+    decided = job.approval
     if decided is None or decided.digest == job.digest:
         return None
     recorded = (each.spec for each in earlier if each.digest == decided.digest)
@@ -94,31 +99,49 @@ def find_changes(job: StoredJob, earlier: Sequence[StoredJob]) -> Changes | None
 
 def find_precedent(job: StoredJob, others: Sequence[StoredJob]) -> Precedent | None:
     """Return the newest approved job of the site: of the same name if there is one, else of the same namespace."""
-    if job.spec.approval is not None:
+    if job.approval is not None:
         return None
 
-    def rank(other: StoredJob) -> tuple[bool, bool, datetime]:
-        return other.job == job.job, other.job.partition("/")[0] == job.spec.job.namespace, other.created
+    def rank(other: StoredJob) -> tuple[object, ...]:
+        title = (other.raw["spec"].get("study") or {}).get("title")
+        return *measure_likeness(job, other.job, title, other.raw["spec"]["workflow"].get("type")), other.created
 
     of_site = (other for other in others if other.site == job.site and not other.is_remote)
-    approved = [other for other in of_site if (other.raw["spec"].get("approval") or {}).get("decision") == "Approved"]
-    for other in sorted(approved, key=rank, reverse=True):
+    decided = [other for other in of_site if "approval" in other.raw["spec"] or other.study_approval]
+    for other in sorted(decided, key=rank, reverse=True):
         try:
-            before = _read_decided_spec(other)
+            approval = other.approval
+            if approval and approval.decision == "Approved" and (before := _read_decided_spec(other)):
+                return _describe_precedent(other, approval.by, before, job.spec)
         except UnreadableError:
             continue
-        if before is not None:
-            changes = _compare(before, job.spec)
-            settings = tuple(each for each in changes.settings if each.path not in _OF_ONE_JOB)
-            by = other.raw["spec"]["approval"].get("by")
-            return Precedent(other.job, other.created, by, replace(changes, settings=settings))
     return None
+
+
+def measure_likeness(job: StoredJob, name: str, title: str | None, workflow: str | None) -> tuple[bool, ...]:
+    """Return a key that sorts earlier jobs by how well they compare with a job. name: NAMESPACE/NAME."""
+    is_of_study = job.spec.study is not None and title == job.spec.study.title
+    is_of_team = name.partition("/")[0] == job.spec.job.namespace
+    return name == job.job, is_of_team, is_of_study, is_of_study and workflow == job.spec.workflow.type
+
+
+def _describe_precedent(approved: StoredJob, by: str | None, before: SiteJobSpec, after: SiteJobSpec) -> Precedent:
+    """Return an approved job with its differences from another, except those that its study's approval allows."""
+    has_same_title = before.study and after.study and before.study.title == after.study.title
+    is_of_study = bool(has_same_title and approved.is_judged and approved.study_approval)
+    if is_of_study:
+        before, after = pin_image(find_nearest(before, after)), pin_image(after)
+    changes = _compare(before, after)
+    settings = [each for each in changes.settings if each.path not in (*_OF_ONE_JOB, "study.scope.pinnedImage")]
+    if is_of_study and before.submitter != after.submitter:
+        settings.append(ChangedSetting("submitter", before.submitter, after.submitter))
+    return Precedent(approved.job, approved.created, by, replace(changes, settings=tuple(settings)), is_of_study)
 
 
 def _read_decided_spec(job: StoredJob) -> SiteJobSpec | None:
     """Return the assignment that spec.approval is for, None if the site has no copy of it."""
-    assert job.spec.approval is not None
-    digest = job.spec.approval.digest
+    assert job.approval is not None
+    digest = job.approval.digest
     if digest == job.digest:
         return job.spec
     copy = _decode_copy(job.annotation(REVIEWED_ANNOTATION) or "")

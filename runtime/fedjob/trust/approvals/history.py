@@ -22,6 +22,7 @@ from pydantic.alias_generators import to_camel
 from ...api.v1alpha1.names import CHILD_PREFIX, DENIAL_REASON_ANNOTATION, GROUP
 from ...base.text.formatting import version_text
 from ..policy import last_words
+from .changes import measure_likeness
 from .state import ACCEPTED, read_decision
 from .stored import Raw, StoredJob, StoredPolicy, UnreadableError, read_policy
 
@@ -57,6 +58,7 @@ class Record(BaseModel):
     title: str | None
     purpose: str | None
     ethics_reference: str | None
+    workflow: str | None = None
 
     def matches(self, search: str) -> bool:
         """Return whether its study, names or digest contain a search."""
@@ -107,6 +109,7 @@ def describe_decision(job: StoredJob, now: datetime, stored: Iterable[str] = ())
         title=study.get("title"),
         purpose=study.get("purpose", "")[:_INDEXED_CHARACTERS] or None,
         ethics_reference=study.get("ethicsReference"),
+        workflow=job.spec.workflow.type,
     )
 
 
@@ -114,7 +117,8 @@ def encode(record: Record, job: StoredJob, policy: Raw | None) -> str:
     """Return the data of a record, in base64."""
     metadata = {key: job.raw["metadata"][key] for key in ("name", "uid", "generation", "creationTimestamp")}
     metadata["annotations"] = {DENIAL_REASON_ANNOTATION: record.reason} if record.reason else {}
-    status = {key: job.status[key] for key in ("observedGeneration", "approvedDigest", "signedBy") if key in job.status}
+    kept = ("observedGeneration", "approvedDigest", "signedBy", "decidedBy")
+    status = {key: job.status[key] for key in kept if key in job.status}
     status["conditions"] = [job.condition("Accepted")]
     site_job = {"metadata": metadata, "spec": job.raw["spec"], "status": status}
     document = {"format": VERSION, "siteJob": site_job, "policy": policy and _reduce_policy(policy)}
@@ -157,8 +161,8 @@ def choose_earlier(job: StoredJob, history: History) -> Record | None:
     if (decided := job.spec.approval) is not None:
         return next((each for each in history.records if each.digest == decided.digest != job.digest), None)
 
-    def rank(record: Record) -> tuple[bool, bool, datetime]:
-        return record.job == job.job, record.job.partition("/")[0] == job.spec.job.namespace, record.time
+    def rank(record: Record) -> tuple[object, ...]:
+        return *measure_likeness(job, record.job, record.title, record.workflow), record.time
 
     latest = {each.digest: each for each in reversed(history.records) if each.decision in BY_A_PERSON}
     approved = (each for each in latest.values() if each.decision == "Approved" and each.site == job.site)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final
 
 from ...api import PolicySpec, SiteJobSpec, Study
 from ...api.v1alpha1.job import EnvVar
@@ -18,12 +16,13 @@ from ..policy.explanation import Finding
 from .changes import Changes, Precedent, find_changes, find_precedent
 from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound
+from .proposal import NoProposalError, Terms, find_terms
+from .register import Register
+from .scope import is_pinned, pin_image
 from .settings import Setting, list_settings
 from .state import Activity, State, Submitter, decide_without_person, identify_submitter, read_activity, read_state
 from .stored import StoredJob, StoredPolicy
 from .study import Description, describe_study
-
-_PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
 
 
 @dataclass(frozen=True)
@@ -112,6 +111,7 @@ class Review(Summary):
     the policy. settings: together with `code.files`, everything that the digest covers.
     uncharged_jobs: others under the same budget, which `cost` does not include.
     precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
+    study_approval: the one that covers the job, or that it stands for. why_single: why its scope offers none.
     """
 
     rounds: int
@@ -127,6 +127,8 @@ class Review(Summary):
     findings: tuple[Finding, ...]
     settings: tuple[Setting, ...]
     uncharged_jobs: tuple[UnchargedJob, ...]
+    study_approval: Terms | None
+    why_single: str
 
 
 def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
@@ -140,12 +142,17 @@ def review(
     now: datetime,
     others: Sequence[StoredJob] = (),
     earlier: Sequence[StoredJob] = (),
+    register: Register | None = None,
 ) -> Review:
     """Return the full description of a job. others: the site's jobs. earlier: from its history. Raises UnreadableError."""
     spec = job.spec
-    trainer = spec.trainer
+    trainer = pin_image(spec).trainer if job.is_judged and job.study_approval else spec.trainer
     undecided = decide_without_person(job, policy.spec, now)
     summary = _summarize(job, policy, undecided, now)
+    try:
+        terms, why_single = find_terms(job, others, policy.spec, register, now) if register else None, ""
+    except NoProposalError as e:
+        terms, why_single = None, str(e)
     return Review(
         **vars(summary),
         rounds=spec.workflow.rounds,
@@ -161,6 +168,8 @@ def review(
         findings=_explain(spec, policy.spec, undecided),
         settings=list_settings(spec),
         uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
+        study_approval=terms,
+        why_single=why_single,
     )
 
 
@@ -193,7 +202,7 @@ def _describe_code(trainer: AssignedTrainer) -> Code:
     )
     return Code(
         image=trainer.image,
-        is_pinned=_PINNED_IMAGE.fullmatch(trainer.image) is not None,
+        is_pinned=is_pinned(trainer.image),
         command=trainer.command,
         files=tuple(files),
         variables=tuple(map(_describe_variable, trainer.env)),

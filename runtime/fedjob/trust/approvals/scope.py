@@ -80,9 +80,10 @@ def is_pinned(image: str) -> bool:
 
 def pin_image(spec: SiteJobSpec) -> SiteJobSpec:
     """Return an assignment with the image that runs under the approval of its study."""
-    if not (spec.scope and spec.scope.image_digest) or "@" in spec.trainer.image:
+    pinned = spec.scope.pinned_image if spec.scope else None
+    if not pinned or not is_pinned(pinned) or pinned.partition("@")[0] != spec.trainer.image:
         return spec
-    trainer = spec.trainer.model_copy(update={"image": f"{spec.trainer.image}@{spec.scope.image_digest}"})
+    trainer = spec.trainer.model_copy(update={"image": pinned})
     return spec.model_copy(update={"trainer": trainer})
 
 

@@ -129,7 +129,7 @@ def read_activity(job: StoredJob) -> Activity:
 
 def read_decision(job: StoredJob) -> Decided | None:
     """Return the decision of a person on a job, if it has one."""
-    given = job.spec.approval
+    given = job.approval
     if given is None:
         return None
     reason = job.annotation(DENIAL_REASON_ANNOTATION) if given.decision == "Denied" else None

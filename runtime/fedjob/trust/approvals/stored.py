@@ -88,6 +88,11 @@ class StoredJob:
         return bool(self.status.get("observedGeneration") == self.raw["metadata"]["generation"])
 
     @property
+    def has_scope(self) -> bool:
+        """Whether its study declares the jobs that one approval may cover."""
+        return "scope" in (self.raw["spec"].get("study") or {})
+
+    @property
     def study_approval(self) -> str | None:
         """The ID of the study approval under which the operator has last accepted the job, if any."""
         return (self.status.get("decidedBy") or {}).get("study")

@@ -96,7 +96,7 @@ def test_the_policy_has_a_marker_in_every_text_that_can_hold_one() -> None:
     without_text = {
         "suspend", "floor", "exchange", "maxRounds", "maxNorm", "lastWords", "minSites", "peerEncryption", "effect",
         "tolerationSeconds", "readOnly", "supplementalGroups", "runAsUser", "runAsGroup", "fsGroup",
-        "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv",
+        "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv", "studyApproval",
     }  # fmt: skip
     assert fields - without_text - set(re.findall(r'"(\w+)":', json.dumps(POLICY))) == set()
 

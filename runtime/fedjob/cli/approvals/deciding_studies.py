@@ -1,0 +1,99 @@
+"""`fedjob approve` and `fedjob deny` for all jobs of a study."""
+
+from __future__ import annotations
+
+from ...base.terminal import say
+from ...base.text.formatting import names_text, plural, seconds_text
+from ...cluster.errors import EXIT_TIMEOUT
+from ...cluster.sites import studies
+from ...cluster.sites.site import Site, find_job
+from ...trust.approvals.proposal import Terms
+from ...trust.approvals.review import Review
+from ...trust.approvals.stored import StoredJob
+from . import showing
+from .request import Request, confirm
+
+
+def find_proposal(request: Request) -> tuple[StoredJob, Review, Terms] | None:
+    """Return the waiting study that a request means. With a job's own digest, a request means only that job."""
+
+    async def read(site: Site) -> tuple[StoredJob, Review, Terms] | None:
+        job = await find_job(site, request.name, request.digest)
+        if not job.has_scope:
+            return None
+        job, shown = await showing.read_review(site, name=job.name)
+        terms = shown.study_approval
+        return (job, shown, terms) if terms and terms.digest and request.digest in (None, terms.digest) else None
+
+    return request.place.run(read, decides=True)
+
+
+def approve(request: Request, job: StoredJob, shown: Review, terms: Terms) -> int:
+    """Approve a study, and return the exit code. Raises JobChangedError."""
+    extent = f"up to {plural(terms.max_jobs, 'job')} until {terms.until:%Y-%m-%d}"
+    if request.digest is None:
+        _show(request, shown, "approve")
+        confirm(f"Approve the study, {extent}, at site {shown.site}? The hub is told your user name.", "approved")
+
+    async def work(site: Site) -> tuple[str, bool]:
+        approval = await studies.approve(site, job, str(terms.digest), await site.look_up_user())
+        return approval.id, await studies.await_first_job(site, approval.id, request.timeout_seconds)
+
+    study, is_applied = request.place.run(work, decides=True)
+    _report(request, f"approved {study} for {extent}", decision="Approved", study=study, isRecorded=True)
+    say(f"to withdraw the approval: {request.place.write_command('deny', study)} --reason TEXT", err=True)
+    if not is_applied:
+        waited = seconds_text(request.timeout_seconds)
+        say(f"the site's operator has accepted none of its jobs within {waited}; check that it runs", err=True)
+    return 0 if is_applied else EXIT_TIMEOUT
+
+
+def deny(request: Request, job: StoredJob, shown: Review, terms: Terms, reason: str) -> int:
+    """Deny the waiting jobs of a study, and return the exit code. Raises JobChangedError."""
+    if request.digest is None:
+        _show(request, shown, "deny")
+        waiting = plural(len(terms.waiting), "waiting job")
+        confirm(f"Deny the study's {waiting}? The hub is told the reason and your user name.", "denied")
+
+    async def work(site: Site) -> list[StoredJob]:
+        return await studies.deny(site, job, str(terms.digest), await site.look_up_user(), reason)
+
+    denied = [each.job for each in request.place.run(work, decides=True)]
+    _report(request, f"denied {names_text(denied)}", decision="Denied", jobs=denied, isRecorded=True)
+    return 0
+
+
+def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
+    """Withdraw the approval of a study, and return the exit code."""
+    if asks and terms.state != "Withdrawn":
+        showing.print_terms(terms, err=True)
+        confirm("Withdraw it, and stop its jobs? The hub is told the reason and your user name.", "withdrawn")
+
+    async def work(site: Site) -> bool:
+        is_recorded = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
+        done = f"withdrew {terms.id}" if is_recorded else f"{terms.id} is already withdrawn"
+        text = f"{done}; its unfinished jobs wait for a new approval"
+        _report(request, text, decision="Withdrawn", study=terms.id, isRecorded=is_recorded)
+        remedy = await studies.enforce_withdrawal(site, terms.id)
+        if remedy:
+            say(f"warning: the study's jobs may still run, and send results; to end them, {remedy}", err=True)
+        elif remedy is not None:
+            say("stopping the study's scripts without the site's operator", err=True)
+        return remedy is None or not await studies.await_withdrawal(site, terms.id, request.timeout_seconds)
+
+    if not request.place.run(work, decides=True):
+        say("the site's operator has not answered; check that it runs", err=True)
+        return EXIT_TIMEOUT
+    say("the site's operator has applied the withdrawal", err=True)
+    return 0
+
+
+def _show(request: Request, shown: Review, command: str) -> None:
+    showing.print_review(shown, is_full=request.is_full, err=True)
+    say(f"\nTo {command} only this job, answer no, and add --digest with the digest above.", err=True)
+
+
+def _report(request: Request, text: str, **document: object) -> None:
+    if request.output == "json":
+        showing.print_json(document)
+    say(text, err=request.output == "json")

@@ -1,0 +1,32 @@
+"""The approval of a study as text for a site's administrator.  PURE"""
+
+from __future__ import annotations
+
+from ...base.text.formatting import plural
+from ...trust.approvals.proposal import Terms
+from ...trust.policy.budgets import shown
+from .page import Page
+
+
+def add_terms(page: Page, terms: Terms) -> None:
+    """Add what an approval covers. Nothing is shortened, as any value can change what the code does."""
+    if terms.state == "Proposed":
+        page.add_heading("One approval for the whole study")
+        page.add_row("Jobs", f"up to {terms.max_jobs}, with {plural(len(terms.waiting), 'job')} waiting now")
+    else:
+        page.add_heading(f"{terms.state} study {terms.id}")
+        page.add_row("Title", page.format_value(terms.title))
+        page.add_row("Approved by", page.format_value(terms.by) if terms.by else "an unnamed person")
+        page.add_row("Jobs", f"{terms.used_jobs} of {terms.max_jobs} used")
+    page.add_row("Ends", f"{terms.until:%Y-%m-%d %H:%M} UTC")
+    page.add_rows("May vary", [f"{each.field}: {each.allowed}" for each in terms.ranges] or ["nothing"])
+    page.add_row("Pinned image", terms.image)
+    if terms.epsilon is None:
+        page.add_row("Total ε", "unbounded, as the jobs have no differential privacy")
+    else:
+        page.add_row("Total ε", f"at most {shown(terms.epsilon)} at δ {terms.delta:g}")
+    if terms.baseline is not None:
+        differences = [f"{each.subject}: {each.text}" for each in terms.baseline]
+        page.add_rows("Baselines", ["any of the jobs may train on this site's data alone; then:", *differences])
+    if terms.earlier:
+        page.add_row("EARLIER", f"the last approval of this study {terms.earlier}")

@@ -1,0 +1,136 @@
+"""Completing spec.study.scope of the jobs to submit: what varies in a series, and the digest of its image."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import re
+from collections.abc import Sequence
+from importlib.util import find_spec
+from itertools import takewhile
+from typing import Any
+
+from ...base.text.formatting import plural
+from ...errors import ConfigError, ExportError
+from ...jobfile import validate
+from ...trust.approvals.scope import is_pinned
+from ...trust.policy.assignment import DEFAULT_IMAGE
+from ..client import Connection
+from ..errors import ApiFailure
+from ..events import notify
+from ..jobs import Raw, has_failed, verdict
+from ..runtime_image import find_runtime_image
+from .study_scope import count_approvals, declare_scope
+from .submitter import preview
+
+Document = dict[str, Any]
+_IN_A_REGISTRY = re.compile(r"(?P<host>[^/]*[.:][^/]*)/(?P<repository>[^:@]+)(:(?P<tag>[^:@/]+))?")
+_LOOPBACK = re.compile(r"(localhost|127\.0\.0\.1):[0-9]+")
+
+
+async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, Raw | None]]) -> None:
+    """Write the scope into each document. jobs: each with the job of its name on the cluster, if any."""
+    documents = [document for document, _ in jobs]
+    new = [document for document, before in jobs if before is None]
+    pinned_by_author = [document for document in documents if "pinnedImage" in _read_scope(document)]
+    for document, before in jobs:
+        if before is not None:
+            _keep_scope(document, before)
+    if len(jobs) > 1 and new and not _read_scope(new[0]):
+        await _add_scope(cluster, documents, new)
+
+    # A job that stands still may continue with a corrected image.
+    stopped = [document for document, before in jobs if before and is_stopped(before)]
+    scoped = list(filter(_read_scope, [*new, *stopped]))
+    needs_default = any("image" not in each["spec"]["trainer"] for each in scoped)
+    default_image = await find_runtime_image(cluster) if needs_default else ""
+    await _pin_images([each for each in scoped if each not in pinned_by_author], default_image)
+    if len(new) > 1 and scoped:
+        approvals = count_approvals([validate(each) for each in new], default_image or DEFAULT_IMAGE)
+        notify(f"study   {plural(approvals, 'approval')} for {len(new)} jobs, at each site that approves studies")
+
+
+def is_stopped(job: Raw) -> bool:
+    """Return whether a job is suspended or has failed."""
+    is_suspended = verdict(job) is None and bool(job["spec"].get("suspend"))
+    return is_suspended or has_failed(job)
+
+
+def _read_scope(job: Raw) -> dict[str, Any]:
+    return (job["spec"].get("study") or {}).get("scope") or {}
+
+
+def _keep_scope(document: Document, before: Raw) -> None:
+    """Keep what an earlier command has filled in, as any change would end the job's approvals."""
+    earlier = _read_scope(before)
+    if not earlier:
+        return
+    study = document["spec"].setdefault("study", {"title": before["spec"]["study"]["title"]})
+    declared = study.setdefault("scope", dict(earlier))
+    if "pinnedImage" in earlier:
+        declared.setdefault("pinnedImage", earlier["pinnedImage"])
+
+
+async def _add_scope(cluster: Connection, documents: Sequence[Document], new: Sequence[Document]) -> None:
+    declared = declare_scope([validate(each) for each in documents])
+    title = _find_common_start([each["metadata"]["name"] for each in documents])
+    studies = [{"title": title, **each["spec"].get("study", {}), "scope": copy.deepcopy(declared)} for each in new]
+    try:
+        await preview(cluster, {**new[0], "spec": {**new[0]["spec"], "study": studies[0]}}, {"spec": {}})
+    except ApiFailure as e:  # submitting the job reports any other error
+        if e.unknown_field.startswith("spec.study"):
+            notify("study   each job needs its own approval, as the hub is of an earlier release")
+            return
+    for document, study in zip(new, studies, strict=True):
+        document["spec"]["study"] = study
+
+
+def _find_common_start(names: Sequence[str]) -> str:
+    columns = zip(*(name.split("-") for name in names), strict=False)
+    return "-".join(words[0] for words in takewhile(lambda words: len(set(words)) == 1, columns))
+
+
+async def _pin_images(documents: Sequence[Document], default_image: str) -> None:
+    pinned: dict[str, str] = {}
+    for document in documents:
+        image = document["spec"]["trainer"].get("image", default_image)
+        if is_pinned(image):
+            continue
+        if image not in pinned:
+            pinned[image] = await asyncio.to_thread(_pin, image)
+        if pinned[image]:
+            _read_scope(document)["pinnedImage"] = pinned[image]
+
+
+def _pin(image: str) -> str:
+    """Return an image with the digest of its tag; "" after reporting why that is unknown."""
+    try:
+        return f"{image}@{_find_digest(image)}"
+    except (ConfigError, ExportError) as e:
+        remedy = "add @sha256:DIGEST to spec.trainer.image, or have the hub set runtimeImage.digest"
+        if _IN_A_REGISTRY.fullmatch(image):
+            remedy = f"for a private registry, install fedjob[oci] and run `docker login`; or {remedy}"
+        notify(f"study   a site can approve a study only with the digest of {image or 'its image'}: {e}; {remedy}")
+        return ""
+
+
+def _find_digest(image: str) -> str:
+    """Ask an image's registry. Raises ConfigError and ExportError."""
+    from ...results.export.oci_client import ImageRepository  # loads requests
+    from ...results.export.target import OciTarget
+
+    parts = _IN_A_REGISTRY.fullmatch(image)
+    if parts is None:
+        raise ExportError("it names no registry" if image else "the hub's default image is unknown")
+    target = OciTarget(parts["host"], parts["repository"], parts["tag"] or "latest")
+    login = None
+    if find_spec("docker"):
+        from ...results.export.oci_login import find_login
+
+        login = find_login(target.login_names)
+    try:
+        return ImageRepository(target, "https", login, notify).find_digest()
+    except ExportError:
+        if not _LOOPBACK.fullmatch(target.host):  # container engines allow plain HTTP only there
+            raise
+        return ImageRepository(target, "http", login, notify).find_digest()

@@ -1,0 +1,109 @@
+"""Approving, denying and withdrawing a whole study at a site, for the commands and the console."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from ...trust.approvals import answers
+from ...trust.approvals.proposal import NoProposalError, find_terms, propose
+from ...trust.approvals.register import StudyApproval, Withdrawal
+from ...trust.approvals.review import summarize
+from ...trust.approvals.stored import StoredJob
+from ..errors import ApiFailure, ClusterError
+from .site import Site, record, reread_job
+
+_TRIES: Final = 30  # the operator writes the register for each job that it counts
+_POLL_SECONDS: Final = 0.25
+OPERATOR_SECONDS: Final = 5.0  # within which a running operator applies a change of the register
+_BUSY: Final = "the site's studies keep changing, so nothing was decided; try again, or suspend the site"
+
+
+async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> StudyApproval:
+    """Approve the study that a job stands for. digest: of the proposal that was shown. Raises JobChangedError."""
+    policy = await site.get_policy()
+    for _ in range(_TRIES):
+        current = await reread_job(site, job)
+        register = await site.read_studies()
+        try:
+            proposal = propose(current, policy.spec, register, site.read_time()) if current else None
+        except NoProposalError:
+            proposal = None
+        if proposal is None or proposal.digest != digest:
+            raise answers.JobChangedError
+        approval = proposal.approval.model_copy(update={"by": answers.shorten_name(by)})
+        extended = register.add(approval)
+        if extended is not None and await site.write_studies(extended):
+            return approval
+    raise ClusterError(_BUSY)
+
+
+async def deny(site: Site, job: StoredJob, digest: str, by: str | None, reason: str) -> list[StoredJob]:
+    """Deny all waiting jobs of the study that a job stands for, and return them. Raises JobChangedError."""
+    policy = await site.get_policy()
+    jobs = {each.name: each async for each in site.list_jobs() if each.has_scope}
+    register = await site.read_studies()
+    try:
+        terms = find_terms(jobs.get(job.name, job), list(jobs.values()), policy.spec, register, site.read_time())
+    except NoProposalError:
+        terms = None
+    if terms is None or terms.digest != digest:
+        raise answers.JobChangedError
+
+    def build_patch(current: StoredJob) -> answers.Patch | None:
+        return answers.deny(current, summarize(current, policy, site.read_time()).state, current.digest, by, reason)
+
+    return [(await record(site, jobs[name], build_patch))[0] for name in terms.waiting if name in jobs]
+
+
+async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) -> bool:
+    """End an approval. Return False if it was withdrawn already. Raises ClusterError if it does not exist."""
+    for _ in range(_TRIES):
+        register = await site.read_studies()
+        approval = register.find(approval_id)
+        if approval is None:
+            raise ClusterError(register.problem or f"no approved study {approval_id} at the site {site.where}")
+        if approval.withdrawal is not None:
+            return False
+        withdrawal = Withdrawal(time=site.read_time(), by=answers.shorten_name(by), reason=reason)
+        if await site.write_studies(register.withdraw(approval, withdrawal)):
+            return True
+    raise ClusterError(_BUSY)
+
+
+async def await_first_job(site: Site, approval_id: str, seconds: float) -> bool:
+    """Return whether the operator has accepted a job under an approval within so many seconds."""
+    with contextlib.suppress(ApiFailure, ClusterError):  # the decision stands, which an error would hide
+        return bool(await _await_jobs(site, approval_id, bool, seconds))
+    return False
+
+
+async def await_withdrawal(site: Site, approval_id: str, seconds: float) -> list[StoredJob]:
+    """Wait for the operator to apply a withdrawal. Return the jobs that may still run after so many seconds."""
+    return await _await_jobs(site, approval_id, lambda jobs: not jobs, seconds)
+
+
+async def enforce_withdrawal(site: Site, approval_id: str) -> str | None:
+    """Stop the scripts of a withdrawn study unless the operator does. Returns as `enforce_denial` does."""
+    accepted = await await_withdrawal(site, approval_id, OPERATOR_SECONDS)
+    remedies = [await site.stop_script(job) for job in accepted]
+    return "; and ".join(filter(None, remedies)) if accepted else None
+
+
+async def _await_jobs(
+    site: Site, approval_id: str, is_done: Callable[[list[StoredJob]], bool], seconds: float
+) -> list[StoredJob]:
+    """Return the jobs that may run under an approval, once `is_done` holds for them or the time has passed."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + seconds
+    while True:
+        jobs = [job async for job in site.list_jobs() if job.study_approval == approval_id and not _is_at_rest(job)]
+        if is_done(jobs) or loop.time() >= deadline:
+            return jobs
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+def _is_at_rest(job: StoredJob) -> bool:
+    return job.has_ended and job.condition("Running").get("status") != "True"

@@ -1,0 +1,226 @@
+"""The approval that a person can give to a waiting job's whole study, and the description of any such approval.  PURE"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, time, timedelta
+from typing import Final, Literal
+
+from ...api import PolicySpec, SiteJobSpec
+from ...api.v1alpha1.study import StudyScope, Variation
+from . import scope
+from .outbound import Statement, describe_outbound
+from .register import Register, State, StudyApproval, reduce
+from .state import NEEDS_APPROVAL, decide_without_person, identify_submitter
+from .stored import StoredJob, UnreadableError
+
+ID_PREFIX: Final = "study-"
+_ID_DIGITS: Final = 12
+_USUAL_DAYS: Final = 30
+_MOST_DAYS: Final = 365
+_MOST_COMPARISONS: Final = 8  # for each job of a list, as a hub can send many that almost match
+
+
+class NoProposalError(Exception):
+    """A job can be approved only by itself. The message says why, and quotes no free text of the hub."""
+
+
+@dataclass(frozen=True)
+class Proposal:
+    """An approval that lacks only the person. digest: of all that they are shown. earlier: how the last one ended."""
+
+    approval: StudyApproval
+    digest: str
+    earlier: str
+
+
+@dataclass(frozen=True)
+class Range:
+    """A field that may vary. allowed: its values as JSON, or its bounds."""
+
+    field: str
+    allowed: str
+
+
+@dataclass(frozen=True)
+class Terms:
+    """The approval of a study, for people.
+
+    baseline: what differs about the outbound data of baselines; None without them. epsilon, delta: the greatest sums
+    over all jobs; None without differential privacy. For a proposal: digest, earlier, and the names of the SiteJobs
+    that are waiting.
+    """
+
+    id: str
+    state: State | Literal["Proposed"]
+    title: str
+    by: str | None
+    until: datetime
+    max_jobs: int
+    used_jobs: int
+    image: str
+    ranges: tuple[Range, ...]
+    baseline: tuple[Statement, ...] | None
+    epsilon: float | None
+    delta: float | None
+    digest: str | None = None
+    earlier: str = ""
+    waiting: tuple[str, ...] = ()
+
+
+def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: datetime) -> Proposal:
+    """Return the approval of the study that a job stands for. Raises NoProposalError and UnreadableError."""
+    spec = job.spec
+    undecided = decide_without_person(job, policy, now)
+    if not (spec.study and spec.scope and _is_waiting(job) and undecided.rule):
+        raise NoProposalError("")
+    if undecided.rule.study_approval == "Forbid":
+        raise NoProposalError("the site's policy requires an approval for each job")
+    if register.problem or not register.version:
+        raise NoProposalError(register.problem or "the site's operator cannot store approved studies; see its log")
+    if why := scope.explain_exclusion(spec):
+        raise NoProposalError(why)
+    submitter = identify_submitter(job, undecided)
+    earlier = register.select(spec, submitter.name, submitter.issuer)
+    if not all(each.explain_closure(now) for each in earlier):
+        raise NoProposalError("its study is approved, but the site's operator has not counted the job yet")
+
+    until = _find_end(spec.scope, now)
+    # With the earlier approvals, so that repeating a command cannot undo a withdrawal or reset a count.
+    shown = [ID_PREFIX, job.digest, submitter.name, submitter.issuer, until.isoformat(), [each.id for each in earlier]]
+    digest = hashlib.sha256(json.dumps(shown).encode()).hexdigest()
+    approval = StudyApproval(
+        id=ID_PREFIX + hashlib.sha256(f"{digest} {register.version}".encode()).hexdigest()[:_ID_DIGITS],
+        time=now.replace(microsecond=0),
+        by=None,
+        until=until,
+        max_jobs=spec.scope.max_jobs,
+        title=spec.study.title,
+        digest=job.digest,
+        submitter=submitter.name,
+        issuer=submitter.issuer,
+        template=scope.dump(reduce(spec)),
+    )
+    if register.add(approval) is None:
+        raise NoProposalError("the site has no room for this study; withdraw another one")
+    return Proposal(approval, digest, earlier[-1].explain_closure(now) if earlier else "")
+
+
+def group_by_study(
+    jobs: Iterable[StoredJob], policy: PolicySpec | None, register: Register, now: datetime
+) -> dict[str, list[StoredJob]]:
+    """Return the waiting jobs that one approval would cover, by the name of the SiteJob that stands for them."""
+    groups: dict[str, list[StoredJob]] = {}
+    leaders: dict[str, list[StoredJob]] = defaultdict(list)
+    for job in sorted(filter(_is_waiting, jobs), key=lambda each: (_is_baseline(each), each.created, each.name)):
+        alike = leaders[json.dumps(job.raw["spec"]["study"], sort_keys=True)]
+        if leader := next((each for each in alike[:_MOST_COMPARISONS] if _covers(each, job, policy, now)), None):
+            groups[leader.name].append(job)
+            continue
+        try:
+            propose(job, policy, register, now)
+        except NoProposalError:
+            continue
+        alike.append(job)
+        groups[job.name] = [job]
+    return groups
+
+
+def find_terms(
+    job: StoredJob, others: Sequence[StoredJob], policy: PolicySpec | None, register: Register, now: datetime
+) -> Terms | None:
+    """Return the approval that covers a job, or else the one that it stands for. Raises as `propose` does."""
+    if job.is_judged and (approval := register.find(job.study_approval)):
+        return describe(approval, policy, now)
+    waiting = list(filter(_is_waiting, others))
+    if _is_waiting(job) and _is_baseline(job):
+        for other in (each for each in waiting if not _is_baseline(each) and _covers(each, job, policy, now)):
+            raise NoProposalError(f"it is a baseline; to decide on its whole study, open the job {other.job}")
+    proposal = propose(job, policy, register, now)
+    terms = describe(proposal.approval, policy, now)
+    names = {job.name, *(each.name for each in waiting if _covers(job, each, policy, now))}
+    return terms and replace(
+        terms, state="Proposed", digest=proposal.digest, earlier=proposal.earlier, waiting=tuple(sorted(names))
+    )
+
+
+def list_in_force(register: Register, policy: PolicySpec | None, now: datetime) -> list[Terms]:
+    """Return the approvals that have neither expired nor been withdrawn, the newest first."""
+    in_force = (each for each in reversed(register.approvals) if each.find_state(now) == "Approved")
+    return [terms for each in in_force if (terms := describe(each, policy, now))]
+
+
+def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) -> Terms | None:
+    """Return the terms of an approval; None if it is from a later release, and so covers nothing."""
+    spec = approval.spec
+    if spec is None or spec.scope is None:
+        return None
+    noise = spec.privacy.differential
+    present = scope.read_values(spec)
+    return Terms(
+        id=approval.id,
+        state=approval.find_state(now),
+        title=" ".join(approval.title.split()),
+        by=approval.by,
+        until=approval.until,
+        max_jobs=approval.max_jobs,
+        used_jobs=len(approval.jobs),
+        image=scope.pin_image(spec).trainer.image,
+        ranges=tuple(_describe_range(each) for each in spec.scope.vary or () if each.field in present),
+        baseline=_describe_baseline(spec, policy),
+        epsilon=approval.max_jobs * scope.find_greatest(spec, scope.EPSILON) if noise else None,
+        delta=approval.max_jobs * noise.delta if noise else None,
+    )
+
+
+def _describe_range(variation: Variation) -> Range:
+    if variation.values is None:
+        return Range(variation.field, f"any number from {variation.min:.15g} to {variation.max:.15g}")
+    return Range(variation.field, ", ".join(json.dumps(each, ensure_ascii=False) for each in variation.values))
+
+
+def _describe_baseline(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[Statement, ...] | None:
+    baseline = scope.find_baseline(spec)
+    if baseline is None:
+        return None
+    usual = describe_outbound(spec, policy).statements
+    return tuple(each for each in describe_outbound(baseline, policy).statements if each not in usual)
+
+
+def _find_end(declared: StudyScope, now: datetime) -> datetime:
+    """Return when an approval ends. That stays the same all day, so that the digest does while a person reads."""
+    tonight = datetime.combine(now.astimezone(UTC).date(), time(23, 59), UTC)
+    if declared.valid_until is None:
+        return tonight + timedelta(days=_USUAL_DAYS)
+    try:
+        end = min(datetime.fromisoformat(declared.valid_until), tonight + timedelta(days=_MOST_DAYS))
+    except ValueError:
+        raise NoProposalError("the study's end date does not exist") from None
+    if end <= now:
+        raise NoProposalError("the study's end date has passed")
+    return end.astimezone(UTC)
+
+
+def _is_waiting(job: StoredJob) -> bool:
+    """Return whether a readable job with a scope waits for a person, and has no denial."""
+    is_open = job.condition("Accepted").get("reason") == NEEDS_APPROVAL and not (job.has_ended or job.is_remote)
+    try:
+        return job.has_scope and is_open and (job.spec.approval is None or job.spec.approval.decision != "Denied")
+    except UnreadableError:
+        return False
+
+
+def _is_baseline(job: StoredJob) -> bool:
+    return not job.spec.workflow.traits.has_global_model
+
+
+def _covers(leader: StoredJob, job: StoredJob, policy: PolicySpec | None, now: datetime) -> bool:
+    if not scope.covers(leader.spec, job.spec):
+        return False
+    of_leader, of_job = (decide_without_person(each, policy, now) for each in (leader, job))
+    is_allowed = of_job.rule is not None and of_job.rule.study_approval != "Forbid"
+    return is_allowed and identify_submitter(leader, of_leader) == identify_submitter(job, of_job)
