@@ -18,6 +18,7 @@ from fedjob.base.files import atomic_write, make_folder
 from .config import Config
 from .home import DEFAULT_NAME, Home, find_default_home
 
+START_SECONDS: Final = 600
 WATCHDOG_SECONDS: Final = 120
 PYTHON_VARIABLES: Final = ("LD_LIBRARY_PATH", "PYTHONPATH")  # needed before the service can read site.yaml
 _FROM_SETTINGS: Final = "# From site.yaml:"
@@ -99,7 +100,7 @@ def describe_unit(home: Home, environment: Mapping[str, str], inherited: Mapping
         *([_FROM_SETTINGS, *_list_assignments(for_python)] if for_python else []),
         "Restart=always",
         "RestartSec=10",
-        "TimeoutStartSec=600",
+        f"TimeoutStartSec={START_SECONDS}",
         f"WatchdogSec={WATCHDOG_SECONDS}",
         "# Containers outlive a restart of the service, and one that runs out of memory does not stop it.",
         "KillMode=process",  # for supervisors without a scope: those of release 0.4, or if systemd has refused one

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import time
 from pathlib import Path
 from typing import Final
@@ -18,12 +17,11 @@ from fedjob_operator import names
 from fedjob_operator.kube import site_key
 from fedjob_operator.kube.certificate_secret import encoded
 
-from .. import site_policy, stopping, systemd
-from ..engines import images
-from ..engines.choice import choose_engine
+from .. import site_policy, stopping
 from ..home import NAMESPACE, Home
 from ..store.backend import SqliteCluster
 from ..store.database import Database
+from . import loading
 from .approvals import write_command
 
 _STOP_SECONDS: Final = 90.0  # a script's grace period, and Slurm's
@@ -68,17 +66,8 @@ def resume(home: Home) -> None:
 
 
 def load_image(home: Home, archive: Path, name: str) -> None:
-    """Store the image of an archive under a name."""
-    config = home.read_config()
-    qualified = images.qualify(name)
-    if images.is_moving(qualified) or "@" in qualified:
-        why = "latest is pulled for every run, and only a registry can vouch for a digest"
-        raise ConfigError(f"IMAGE: got {name}, expected a name with another tag; {why}")
-
-    say(f"loading {archive}; a large image takes minutes", err=True)
-    os.environ.update(systemd.find_variables(home, config))
-    asyncio.run(choose_engine(config).load_image(archive, qualified))
-    say(f"stored {qualified}")
+    """Store the image of an archive. name: "" for the archive's own."""
+    loading.store(home, home.read_config(), loading.identify(archive, name))
 
 
 def rotate_key(home: Home, *, finishes: bool) -> None:

@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import os
 import sys
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from fedjob.base.files import atomic_write
 from fedjob.base.terminal import say
@@ -32,7 +33,7 @@ from ..launcher import data_folders, relay
 from ..service import refuse_root
 from ..store.database import Database
 from ..trial import Finding
-from . import console, rehearsal
+from . import console, first_settings, loading, rehearsal
 from .approvals import find_account, write_command
 
 _EXIT_FAILED: Final = 1
@@ -41,15 +42,22 @@ _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 _NO_ROUTE: Final = ("HubUnreachable", "ProxyRefused")
 
 
-def join(home: Home, given_code: str, policy: Path | None, queue_seconds: float) -> int:
-    """Join a hub, and return the exit code."""
+def join(
+    home: Home,
+    given_code: str,
+    policy: Path | None,
+    queue_seconds: float,
+    *,
+    datasets: Sequence[str] = (),
+    archive: Path | None = None,
+    starts: bool = False,
+) -> int:
+    """Join a hub, and return the exit code. datasets: as NAME=DIR, instead of a policy. archive: an image to load."""
     refuse_root()
     code_text = _read_code(given_code)
     code = join_code.read(code_text)
-    if policy is None and not home.config_file.exists():
-        raise ConfigError("--policy: missing; name a file with at least the line `engine: Podman`")
-    policy = policy or home.config_file
-    text, config = _read_settings(policy, home)
+    image = loading.identify(archive) if archive else None
+    text, config = _draft_settings(home, policy, datasets, image) if datasets else _find_settings(home, policy)
     home.create()
     findings = _run_checks(text, config, home, queue_seconds)
     if any(finding.is_fatal for finding in findings):
@@ -63,22 +71,58 @@ def join(home: Home, given_code: str, policy: Path | None, queue_seconds: float)
             hint = "; if the machine needs a proxy to reach the hub, set proxy.url" if e.reason in _NO_ROUTE else ""
             say(f"nothing was changed{hint}", err=True)
             return _EXIT_FAILED
+        if image is not None:
+            loading.store(home, config, image)
         is_running = home.has_service()
         _store_settings(home, database, text, config, code_text)
 
-    steps = [] if is_running else [_describe_start(home)]
+    if datasets:
+        say(f"wrote {home.config_file}; every job waits for your approval")
+    steps = [] if is_running or starts else [_describe_start(home)]
+    _print_steps(home, code.site, key, findings, policy or home.config_file, steps)
+    if starts and not is_running:
+        start_service(home)
+    return 0
+
+
+def start_service(home: Home) -> None:
+    """Start the service, now and at each boot; without systemd, become the service. Raises EngineError."""
+    if not systemd.is_running():
+        say("\nThis machine has no systemd, so the service runs here until you press Ctrl-C.")
+        say(f"To start it again: {write_command(home, 'run')}")
+        run_service(home)
+    command = ("systemctl", "--user", "enable", "--now", systemd.name_unit(home))
+    try:
+        asyncio.run(call(*command, seconds=systemd.START_SECONDS))
+    except EngineError as e:
+        remedy = f"log in with ssh or `machinectl shell`, and run: {' '.join(command)}"
+        raise EngineError(f"the settings are stored, but the service has not started: {e}; {remedy}") from e
+    say("\nThe service is running.")
+    if not _enable_lingering():
+        say(f"warning: it ends when you log out; run: sudo loginctl enable-linger {find_account()}", err=True)
+
+
+def run_service(home: Home) -> NoReturn:
+    """Replace this process with the service."""
+    sys.stdout.flush()
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "fedjob_site.service", str(home.path)])
+
+
+def _print_steps(
+    home: Home, site: str, key: str, findings: Sequence[Finding], policy: Path, first_steps: Sequence[str]
+) -> None:
+    steps = list(first_steps)
     if key:
         steps.append(f"Send this line to the hub's administrator, by another way than the code came:\n  {key}")
     steps.append(f"Check the connection:\n  {write_command(home, 'status')}")
     if all(finding.has_passed for finding in findings):
-        say(f"\nThis machine is ready to be the site {code.site}.")
+        say(f"\nThis machine is ready to be the site {site}.")
     else:
-        say(f"\nThis machine has asked to join as {code.site}, but has not passed the whole trial.")
+        say(f"\nThis machine has asked to join as {site}, but has not passed the whole trial.")
         steps.insert(
             0, f"Resolve the warnings above, and repeat the trial:\n  {write_command(home, 'apply', str(policy))}"
         )
     say("\n".join(f"{number}. {step}" for number, step in enumerate(steps, 1)))
-    return 0
 
 
 def apply(home: Home, policy: Path, queue_seconds: float) -> int:
@@ -101,6 +145,28 @@ def _read_code(given: str) -> str:
     if not os.path.lexists(given):  # not repeated, as it may be most of a code
         raise IdentityError(f"CODE: neither a file nor a join code, which starts with {_CODE_START}")
     return text_of(given)
+
+
+def _find_settings(home: Home, policy: Path | None) -> tuple[str, Config]:
+    if policy is None and not home.config_file.exists():
+        raise ConfigError(
+            "--policy: missing; name a file with at least the line `engine: Podman`, or use --data and --load"
+        )
+    return _read_settings(policy or home.config_file, home)
+
+
+def _draft_settings(
+    home: Home, policy: Path | None, datasets: Sequence[str], image: loading.ArchivedImage | None
+) -> tuple[str, Config]:
+    if policy is not None:
+        raise ConfigError(f"--data: not allowed with --policy; list the datasets under `data` in {policy}")
+    if image is None:
+        raise ConfigError("--data: needs --load FILE, the image that jobs may use; for a registry, use --policy")
+    text = first_settings.describe(datasets, image.name)
+    if home.config_file.exists() and text_of(home.config_file) != text:
+        remedy = f"omit --data to keep them, or edit a copy and run: {write_command(home, 'apply', 'site.yaml')}"
+        raise ConfigError(f"--data: {home.config_file} has other settings; {remedy}")
+    return text, configuration.parse(text, "--data", home.path)
 
 
 def _read_settings(policy: Path, home: Home) -> tuple[str, Config]:
@@ -205,11 +271,16 @@ def _update_unit(home: Home, config: Config) -> None:
 def _describe_start(home: Home) -> str:
     if not systemd.is_running():
         return f"Start the service. This machine has no systemd, so have its supervisor run:\n  {write_command(home, 'run')}"
+    commands = [f"systemctl --user enable --now {systemd.name_unit(home)}"]
+    if not _enable_lingering():
+        commands.insert(0, f"sudo loginctl enable-linger {find_account()}   # or the service ends when you log out")
+    return "Start the service, now and at each boot:" + "".join(f"\n  {command}" for command in commands)
+
+
+def _enable_lingering() -> bool:
+    """Try to let the account's services outlive its logins, and return whether they do."""
     account = find_account()
     if not (_LINGER_FOLDER / account).exists():
         with contextlib.suppress(EngineError):
             asyncio.run(call("loginctl", "--no-ask-password", "enable-linger", account))
-    commands = [f"systemctl --user enable --now {systemd.name_unit(home)}"]
-    if not (_LINGER_FOLDER / account).exists():
-        commands.insert(0, f"sudo loginctl enable-linger {account}   # or the service ends when you log out")
-    return "Start the service, now and at each boot:" + "".join(f"\n  {command}" for command in commands)
+    return (_LINGER_FOLDER / account).exists()

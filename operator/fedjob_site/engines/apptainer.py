@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import re
@@ -12,7 +13,7 @@ from fedjob.base.files import atomic_write, sync_file
 from fedjob_operator import names
 
 from ..folders import delete_tree
-from . import images
+from . import archives, images
 from .engine import EngineError, Image, Invocation, Launch
 from .programs import call
 
@@ -47,10 +48,21 @@ class Apptainer:
                 return found
             return await self._build(name, f"docker://{name}", is_loaded=False)
 
-    async def load_image(self, archive: Path, name: str) -> Image:
+    async def load_image(self, archive: Path, name: str, digest: str = "") -> Image:
         """See `Engine.load_image`."""
-        source = f"{images.find_transport(archive)}:{archive.absolute()}"
-        return await self._build(images.qualify(name), source, is_loaded=True)
+        name = images.qualify(name)
+        transport = archives.find_transport(archive)
+        keeps_digest = bool(digest) and transport == archives.OCI
+        if keeps_digest:
+            await asyncio.to_thread(archives.verify_blobs, archive)
+        image = await self._build(name, f"{transport}:{archive.absolute()}", is_loaded=True)
+        if keeps_digest:
+            self._add_name(image, images.pin(name, digest))
+        return image
+
+    async def has_image(self, name: str) -> bool:
+        """See `Engine.has_image`."""
+        return self._find_image(images.qualify(name)) is not None
 
     def describe(self, launch: Launch, folder: Path) -> Invocation:
         """See `Engine.describe`."""
@@ -106,6 +118,18 @@ class Apptainer:
             return None
         return Image(str(file), found["workingFolder"]) if file.exists() else None
 
+    def _add_name(self, image: Image, pinned: str) -> None:
+        try:
+            with contextlib.suppress(FileExistsError):  # the same digest is the same image
+                self._name_file(pinned).hardlink_to(image.reference)
+            self._write_record(pinned, image.working_folder, is_loaded=True)
+        except OSError as e:
+            raise EngineError(f"cannot store the image: {e.strerror}") from e
+
+    def _write_record(self, name: str, working_folder: str, *, is_loaded: bool) -> None:
+        record = {"name": name, "workingFolder": working_folder, "isLoaded": is_loaded}
+        atomic_write(self._name_file(name).with_suffix(".json"), json.dumps(record).encode())
+
     async def _build(self, name: str, source: str, *, is_loaded: bool) -> Image:
         file = self._name_file(name)
         temporary = file.with_suffix(".build")  # /tmp is often too small for an unpacked image
@@ -122,8 +146,7 @@ class Apptainer:
             working_folder = await _read_working_folder(built)
             await asyncio.to_thread(sync_file, built)
             built.rename(file)
-            record = {"name": name, "workingFolder": working_folder, "isLoaded": is_loaded}
-            atomic_write(file.with_suffix(".json"), json.dumps(record).encode())
+            self._write_record(name, working_folder, is_loaded=is_loaded)
         except OSError as e:
             raise EngineError(f"cannot store the image: {e.strerror}") from e
         finally:

@@ -92,8 +92,14 @@ class Engine(Protocol):
     async def provide_image(self, name: str) -> Image:
         """Return an image by its name in a job. Pulls it if it is missing, or if its tag is latest."""
 
-    async def load_image(self, archive: Path, name: str) -> Image:
-        """Store the image in an OCI or Docker archive under a name."""
+    async def load_image(self, archive: Path, name: str, digest: str = "") -> Image:
+        """Store the image in an OCI or Docker archive under a name with a tag.
+
+        digest: that of the archive's index. If the engine can verify it, the image gets that name too.
+        """
+
+    async def has_image(self, name: str) -> bool:
+        """Return whether an image is on this machine."""
 
     def describe(self, launch: Launch, folder: Path) -> Invocation:
         """Return how to run a container. folder: a private one, for the invocation's files. Does no I/O."""

@@ -1,10 +1,8 @@
-"""Names of images, and the format of archives."""
+"""Names of images."""
 
 from __future__ import annotations
 
 import re
-import tarfile
-from pathlib import Path
 
 from fedjob.base.text.sanitize import one_line
 from fedjob.trust.policy.allow_list import repository_of
@@ -39,17 +37,11 @@ def is_moving(qualified: str) -> bool:
     return qualified.endswith(":latest")
 
 
-def find_transport(archive: Path) -> str:
-    """Return the format of an archive, as engines name it. Raises EngineError."""
-    try:
-        with tarfile.open(archive, "r:") as tar:
-            members = {name.removeprefix("./") for name in tar.getnames()}
-    except tarfile.TarError:
-        members = set()
-    except OSError as e:
-        raise EngineError(f"{archive}: {e.strerror}") from e
-    if "manifest.json" in members:
-        return "docker-archive"
-    if "index.json" in members:
-        return "oci-archive"
-    raise EngineError(f"{archive}: expected an uncompressed archive from `podman save` or `docker save`")
+def pin(name: str, digest: str) -> str:
+    """Return a name with a digest instead of its tag."""
+    return f"{repository_of(name)}@{digest}"
+
+
+def name_by_digest(name: str, digest: str) -> str:
+    """Return a name whose tag spells a digest. Such a tag proves nothing, so no lookup may rely on it."""
+    return f"{repository_of(name)}:{digest.replace(':', '-')}"

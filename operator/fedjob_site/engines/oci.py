@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from dataclasses import replace
 from pathlib import Path
 
-from . import images
+from . import archives, images
 from .engine import EngineError, Image, Invocation, Launch, Remains
 from .programs import call
 
@@ -51,15 +51,25 @@ class _OciEngine(ABC):
         await self._pull(name)
         return await self._find_image(name)
 
-    async def load_image(self, archive: Path, name: str) -> Image:
+    async def load_image(self, archive: Path, name: str, digest: str = "") -> Image:
         """See `Engine.load_image`."""
         name = images.qualify(name)
-        images.find_transport(archive)
+        archives.find_transport(archive)
         loaded = _LOADED.findall(await call(self.program, "load", "--input", str(archive), seconds=images.PULL_SECONDS))
         if len(loaded) != 1:
             raise EngineError(f"{archive} has {len(loaded)} images, expected one")
         await call(self.program, "tag", loaded[0], name)
+        if digest:  # Podman finds a digest only while the image has a tag, and a later load may take the one above
+            await call(self.program, "tag", name, images.name_by_digest(name, digest))
         return await self._find_image(name)
+
+    async def has_image(self, name: str) -> bool:
+        """See `Engine.has_image`."""
+        try:
+            await self._find_image(images.qualify(name))
+        except EngineError:
+            return False
+        return True
 
     async def _find_image(self, name: str) -> Image:
         # By its ID, so that a later pull of the tag changes no container that is about to start.

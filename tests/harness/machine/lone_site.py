@@ -49,9 +49,12 @@ class LoneSite:
         self.host.run("sh", "-c", 'echo "$0" >site.yaml', json.dumps(settings))
         return self.host.run("fedjob-site", "apply", "site.yaml", code=code).stderr
 
-    def submit(self, name: str, script: str, *, shell: str = "sh", data: str = "", **limits: str) -> None:
+    def submit(
+        self, name: str, script: str, *, shell: str = "sh", data: str = "", image: str = busybox.NAME, **limits: str
+    ) -> None:
         """Store a Job."""
         job = describe_job(name, [shell, "-c", script], data and f"data-{data}", limits)
+        job["spec"]["template"]["spec"]["containers"][0]["image"] = image
         self.host.run("python3", "-c", _CREATE_JOB, self.home / "site.db", json.dumps(job))
 
     def start(self, name: str, script: str = SAVES_AND_EXITS, **options: str) -> None:

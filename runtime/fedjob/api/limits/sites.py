@@ -181,3 +181,12 @@ OFFER_HEADER_BYTES: Final = Limit(
     "Enough for about 40,000 tensors; parsing takes twenty times its length in memory",
     "The offer is refused as Malformed",
 )
+
+IMAGE_INDEX_BYTES: Final = Limit(
+    "Image archives",
+    "Index that `fedjob-site load` reads",
+    1 << 20,
+    "bytes",
+    "The index of one image takes less than 1 KiB",
+    "The archive counts as having no name and no digest",
+)

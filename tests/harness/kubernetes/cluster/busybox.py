@@ -19,7 +19,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _FOREVER = ["/bin/sleep", "2147483647"]
 
 
-def write(archive: Path) -> None:
+def write(archive: Path, *variables: str) -> None:
     """Write the image as an OCI archive. The same busybox gives the same bytes."""
     applets = subprocess.run([str(PROGRAM), "--list"], capture_output=True, text=True, check=True).stdout.split()
     layer = _layer(applets)
@@ -28,7 +28,7 @@ def write(archive: Path) -> None:
         {
             "architecture": _ARCHITECTURES[platform.machine()],
             "os": "linux",
-            "config": {"Cmd": _FOREVER, "Env": ["PATH=/bin"]},
+            "config": {"Cmd": _FOREVER, "Env": ["PATH=/bin", *variables]},
             "rootfs": {"type": "layers", "diff_ids": [_digest(layer)]},
         }
     )
@@ -46,6 +46,8 @@ def write(archive: Path) -> None:
     with tarfile.open(archive, "w") as tar:
         _add(tar, "oci-layout", _json({"imageLayoutVersion": "1.0.0"}))
         _add(tar, "index.json", _json({"schemaVersion": 2, "manifests": [entry]}))
+        _add_folder(tar, "blobs")
+        _add_folder(tar, "blobs/sha256")
         for content in (configuration, packed, manifest):
             _add(tar, f"blobs/sha256/{_digest(content).partition(':')[2]}", content)
 
@@ -58,9 +60,7 @@ def _layer(applets: list[str]) -> bytes:
             link = tarfile.TarInfo(f"bin/{applet}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
-        folder = tarfile.TarInfo("tmp")
-        folder.type, folder.mode = tarfile.DIRTYPE, 0o1777
-        tar.addfile(folder)
+        _add_folder(tar, "tmp", 0o1777)
     return buffer.getvalue()
 
 
@@ -68,6 +68,12 @@ def _add(tar: tarfile.TarFile, name: str, content: bytes, mode: int = 0o644) -> 
     info = tarfile.TarInfo(name)
     info.size, info.mode = len(content), mode
     tar.addfile(info, io.BytesIO(content))
+
+
+def _add_folder(tar: tarfile.TarFile, name: str, mode: int = 0o755) -> None:
+    folder = tarfile.TarInfo(name)
+    folder.type, folder.mode = tarfile.DIRTYPE, mode
+    tar.addfile(folder)
 
 
 def _json(value: Any) -> bytes:

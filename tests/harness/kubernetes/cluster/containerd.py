@@ -13,6 +13,7 @@ from pathlib import Path
 import grpc
 import psutil
 
+from fedjob.trust.policy.allow_list import repository_of
 from harness import proc
 from harness.patience import SCALE
 
@@ -66,15 +67,26 @@ def _answers_kubelets(node: Node) -> bool:
 
 
 def import_image(node: Node, archive: Path) -> None:
-    """Import the images of an OCI archive. Raises RuntimeError."""
+    """Import the images of an OCI archive, by tag and by digest. Raises RuntimeError."""
     done = _ctr(node, "images", "import", "--snapshotter", "overlayfs", str(archive))
     if done.returncode:
         raise RuntimeError(f"cannot import {archive}: {done.stderr.strip()}")
+    _name_digests(node)
 
 
 def tag(node: Node, image: str, name: str) -> None:
-    """Give an image a further name."""
+    """Give an image a further name, by tag and by digest."""
     _ctr(node, "images", "tag", "--force", image, name).check_returncode()
+    _name_digests(node)
+
+
+def _name_digests(node: Node) -> None:
+    """Name each tagged image by its digest too, as a pull does. The kubelet finds a digest in no other way."""
+    rows = [line.split() for line in _ctr(node, "images", "list").stdout.splitlines()[1:]]
+    digests = {name: digest for name, _, digest, *_ in rows if "/" in name}
+    for name, digest in digests.items():
+        if (pinned := f"{repository_of(name)}@{digest}") not in digests:
+            _ctr(node, "images", "tag", "--force", name, pinned).check_returncode()
 
 
 def images(node: Node) -> set[str]:

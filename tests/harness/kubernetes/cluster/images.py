@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fedjob import __version__
+from fedjob_site.engines.archives import read_contents
 
 _NAMES = ("operator", "server", "gateway", "runtime")
 
@@ -47,6 +48,11 @@ class Images:
     def archives_of(self, *names: str) -> list[Path]:
         """The archives of these images."""
         return [self.folder / f"{name}.oci.tar" for name in names]
+
+    def pin(self, name: str) -> str:
+        """Return an image, such as runtime, as REPOSITORY:TAG@DIGEST. Nodes and `fedjob-site load` know that name."""
+        [archive] = self.archives_of(name)
+        return f"{self._named(name)}@{read_contents(archive).digest}"
 
     def lacking(self) -> str:
         """Return which images are missing, "" if none is."""
