@@ -1,0 +1,10 @@
+apiVersion: fedjob.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: first-study}
+spec:
+  workflow: {type: FedAvg, rounds: 5, options: {evaluate: true}}
+  trainer:
+    command: [python, train.py]
+    env: [{name: LR, value: "0.1"}]
+  sites:
+    - {name: hospital-a, data: cohort}
