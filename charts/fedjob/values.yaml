@@ -1,8 +1,8 @@
 # `hack/chart-readme` copies the comment above each value into README.md. values.schema.json rejects unknown
 # values.
 
-# Version whose defaults apply to the values that are null below, and to new jobs: "0.1" or "0.2". Empty: "0.1" for a
-# release that was first installed with that version, else "0.2". Argo CD and `helm template` cannot detect this.
+# Version whose defaults apply to the values that are null below, and to new jobs: "0.1", "0.2" (up to 0.4) or "0.5".
+# Empty: an upgrade keeps its version, and a new release gets "0.5". Argo CD and `helm template` cannot detect an upgrade.
 compatibilityVersion: ""
 
 # Deprecated: controllers that the operator runs, hub and site. Null: both. If no release is installed, setting it
@@ -290,6 +290,10 @@ console:
   # Additional environment variables, such as HTTPS_PROXY for the provider, with NO_PROXY for the API server.
   extraEnv: []
 
+# Hosts (HOST or HOST:PORT) to which the operator may post for the webhooks of sites in this cluster. Another port than 443,
+# or `networkPolicy.apiServerCIDRs`, needs `networkPolicy.extraEgress`. For a proxy, set FEDJOB_WEBHOOK_PROXY_URL in `extraEnv`.
+webhookHosts: [hooks.slack.com]
+
 # Store the records of each job as a JobReport, which the role view can read. It has each site's scores and logged
 # values, unless the site withholds them. False: the console has no curves, and `fedjob report` needs to create pods.
 storeReports: true
@@ -298,7 +302,7 @@ storeReports: true
 # oldest first. 0: no limit. Lower it where a quota has room for the pods of only a few jobs, so that
 # servers do not take the quota of the sites that they wait for. It also bounds the code that a namespace
 # can send to sites before they approve: up to 256 KiB per job and site. Null: 50; with the compatibility
-# version 0.1, no limit.
+# version 0.1, no limit. Up to 512 jobs that report WaitingForDecisions do not count.
 jobsAtOnce: null
 
 # Number of resources that the operator reconciles concurrently.

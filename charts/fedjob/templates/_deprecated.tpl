@@ -1,4 +1,4 @@
-{{/* What keeps releases and values of version 0.1 working. docs/reference/versioning.md lists it for users. */}}
+{{/* What keeps releases and values of earlier versions working. docs/reference/versioning.md lists it for users. */}}
 
 {{/* Completes .Values in place. Every template calls it first, as Helm does not define their order. */}}
 {{- define "fedjob.completeValues" -}}
@@ -16,14 +16,15 @@
 {{- $wide := true }}
 {{- if not .Values.compatibilityVersion }}
 {{- /* Without a release to look at: only the values of 0.1 had `controllers`. */}}
-{{- $old := not (empty .Values.controllers) }}
+{{- $version := ternary "0.5" "0.1" (empty .Values.controllers) }}
 {{- if .Release.IsUpgrade }}
 {{- with lookup "v1" "Service" .Release.Namespace (printf "%s-metrics" (include "fedjob.operator" .)) }}
 {{- $chart := dig "metadata" "labels" "helm.sh/chart" "" . }}
-{{- $old = or (eq $chart "fedjob-0.1.0") (eq (dig "metadata" "annotations" "fedjob.dev/compatibility-version" "" .) "0.1") }}
+{{- $unmarked := ternary "0.1" "0.2" (eq $chart "fedjob-0.1.0") }}
+{{- $version = dig "metadata" "annotations" "fedjob.dev/compatibility-version" $unmarked . }}
 {{- end }}
 {{- end }}
-{{- $_ := set .Values "compatibilityVersion" (ternary "0.1" "0.2" $old) }}
+{{- $_ := set .Values "compatibilityVersion" $version }}
 {{- $wide = not (hasKey $flags "--watch-namespaces") }}
 {{- end }}
 {{- $_ := set .Values "compatibilityVersion" (toString .Values.compatibilityVersion) }}
@@ -77,15 +78,16 @@ files/values.yaml links to values.yaml, which templates cannot read. */}}
 
 {{/* Metadata of the operator's Service, by which later upgrades recognize the compatibility version. */}}
 {{- define "fedjob.deprecatedMetadata" -}}
-{{- if eq .Values.compatibilityVersion "0.1" -}}
-annotations: {fedjob.dev/compatibility-version: "0.1"}
-{{- end }}
+annotations:
+  fedjob.dev/compatibility-version: {{ .Values.compatibilityVersion | quote }}
 {{- end }}
 
 {{/* Arguments of the operator. */}}
 {{- define "fedjob.deprecatedArgs" -}}
 {{- if eq .Values.compatibilityVersion "0.1" }}
 - --compatibility-version=0.1
+{{- else if eq .Values.compatibilityVersion "0.2" }}
+- --compatibility-version=0.2
 {{- end }}
 {{- with .Values.controllers }}
 - {{ printf "--controllers=%s" (join "," .) | quote }}
@@ -98,5 +100,8 @@ This release keeps the defaults of fedjob 0.1 (compatibilityVersion).
 {{- with .Values.server.allowed.unrestricted }} Jobs may use anything for their servers that these
 values of server.allowed would restrict, until you set them ({{ join ", " . }}).{{ end }}
 See "Adopt the current defaults" in docs/guides/hub-admin/upgrade.md.
+{{ else if eq .Values.compatibilityVersion "0.2" }}
+This release keeps an earlier default: jobs start once a quorum of sites has accepted them.
+To make them wait for every site's decision, set compatibilityVersion to "0.5".
 {{ end }}
 {{- end }}

@@ -6,6 +6,7 @@
 {{- range include "fedjob.deletedNamespaces" . | fromJsonArray }}{{ $namespaces = without $namespaces . }}{{ end }}
 {{- $rules := list
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "federatedjobs") "verbs" (list "get" "list" "watch"))
+  (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitecatalogs") "verbs" (list "list"))
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "jobreports") "verbs" (list "get")) }}
 {{- $pod := include "fedjob.scheduling" . | fromYaml }}
 {{- $_ := set $pod "securityContext" (include "fedjob.podSecurity" . | fromYaml) }}

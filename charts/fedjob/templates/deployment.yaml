@@ -90,6 +90,9 @@ spec:
             {{- with .Values.metrics.scrapeFrom }}
             - {{ printf "--scrape-from=%s" (join "," .) | quote }}
             {{- end }}
+            {{- if and (hasKey .Values "webhookHosts") (ne (join "," .Values.webhookHosts) "hooks.slack.com") }}
+            - {{ printf "--webhook-hosts=%s" (join "," .Values.webhookHosts) | quote }}
+            {{- end }}
             {{- $dns := include "fedjob.dns" . | fromYaml }}
             - {{ printf "--dns=%s" (toJson $dns.peers | replace "$" "$$") | quote }}
             - {{ printf "--dns-ports=%s" (include "fedjob.numbers" $dns.ports) | quote }}
