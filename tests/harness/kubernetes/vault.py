@@ -90,7 +90,7 @@ def running(folder: Path, plane: ControlPlane) -> Iterator[Vault]:
         vault = Vault(folder, f"https://{address}", process)
         cluster = f"kubernetes_host={plane.url} kubernetes_ca_cert=@{plane.ca} token_reviewer_jwt={ADMIN}"
         vault.run(f"vault auth enable kubernetes; vault write auth/kubernetes/config {cluster}")
-        [commands] = [block for block in pages.blocks("guides/hub-admin/maintenance.md") if block.startswith("vault ")]
+        [commands] = [block for block in pages.blocks("guides/hub-admin/backup.md") if block.startswith("vault ")]
         vault.run(commands)
         yield vault
     finally:

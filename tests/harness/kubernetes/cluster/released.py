@@ -24,7 +24,7 @@ from .images import Images
 from .node_registry import on_the_node
 from .remote_site import SITE_GUIDE, RemoteSite
 
-RELEASE_GUIDE, MIRROR_GUIDE = "guides/hub-admin/images.md", "guides/site-admin/kubernetes.md"
+RELEASE_GUIDE, MIRROR_GUIDE = "guides/hub-admin/install.md", "guides/site-admin/kubernetes.md"
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ def _install_hub(site, home, here):
     site.paste(site.hub, home, here(command).replace("pip install", "pip install --no-deps --no-compile --target cli"))
     assert (home / "cli/bin/fedjob").exists()
     site.paste(site.hub, home, here(*pages.blocks_under(RELEASE_GUIDE, "Install the hub")))
-    [expose] = (block for block in pages.blocks("guides/hub-admin/install.md") if "NodePort" in block)
+    [expose] = (block for block in pages.blocks("guides/hub-admin/connect-a-site.md") if "NodePort" in block)
     chart = f"oci://registry.example.com/fedjob/fedjob --version {__version__}"
     expose = expose.replace("charts/fedjob", chart).replace("hub.example.org", site.hub.nodes[0].address)
     site.paste(site.hub, home, here(expose))
