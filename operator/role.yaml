@@ -9,6 +9,7 @@ rules:
 - {apiGroups: [fedjob.dev], resources: [federatedsites, sitepolicies], verbs: [list, watch]}
 - {apiGroups: [fedjob.dev], resources: [sitejobs], verbs: [list, watch, create, patch, delete]}
 - {apiGroups: [fedjob.dev], resources: [jobreports], verbs: [create, patch]}
+- {apiGroups: [fedjob.dev], resources: [sitecatalogs], verbs: [list, create, patch, delete]}
 - {apiGroups: [batch], resources: [jobs], verbs: [list, watch, create, delete]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services, configmaps, persistentvolumeclaims], verbs: [list, create, patch]}

@@ -28,7 +28,8 @@ hub:
   # Namespaces whose jobs may use the site.
   allowedNamespaces: []
 
-# Spec of the SitePolicy: what may run at this site. Without rules, nothing runs.
+# Spec of the SitePolicy: what may run at this site. Without rules, nothing runs. To announce waiting jobs in Slack or
+# Mattermost, add `webhook: {secret: NAME}`.
 policy:
   # Stop all clients at once and accept no further jobs.
   suspend: false
@@ -57,6 +58,8 @@ policy:
   # Privacy budgets that entries of `data` refer to: name, epsilon, delta, unit, metrics. They need `pods.stateClaim`.
   # What is spent is not part of the release, and outlasts it.
   budgets: []
+  # Entries of `data` to publish to the teams that may use them: name, description, schema (a Table Schema as JSON text).
+  catalog: []
   # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields.
   rules: []
 

@@ -16,6 +16,7 @@ from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob.trust.audit.logs import Logs
 
 from . import inbox
+from .catalog_pages import CatalogPages
 from .hub_pages import HubPages
 from .login import Login
 from .mirror import Mirror
@@ -35,6 +36,7 @@ def create_console(
         routes += SitePages(_ClusterSource(cluster)).list_routes()
     if shows_hub:
         routes += HubPages(cluster, errors.explain).list_routes()
+        routes += CatalogPages(cluster, errors.explain).list_routes()
     return ConsoleServer(login, title, routes, errors.explain)
 
 

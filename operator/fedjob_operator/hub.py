@@ -21,6 +21,7 @@ from .controllers.federatedsite.status import Hub, placed, remote_site_status, s
 from .controllers.sitejob import decide as sitejob
 from .engine.controller import Controller, Controllers
 from .engine.orphans import Orphans
+from .hub_api.catalogs import Catalogs
 from .hub_api.enrolment import EnrolmentApi
 from .hub_api.registry import Registry
 from .hub_api.series import site_series
@@ -28,6 +29,7 @@ from .hub_api.server import Endpoint
 from .hub_api.sites import SiteApi
 from .kube.deleted_namespaces import DeletedNamespaces
 from .kube.earlier_claims import EarlierClaims
+from .kube.publications import Publications
 from .kube.submitters import Submitters
 from .replica import Program, Replica
 from .resources.observed import Observed, Raw, SiteJob
@@ -53,6 +55,7 @@ def program(replica: Replica, ports: Ports) -> Program:
     registry = Registry(replica.cluster, store, settings, authority, lambda: replica.leading, keys)
     sites = SiteApi(registry, time.monotonic, replica.queue.add)
     store.site_job_changed = sites.changed
+    catalogs = Catalogs(replica.cluster, replica.access, Publications(store), sites.publications)
     endpoint = Endpoint(
         replica.free, metrics, authority, settings.hub_name, settings.trust_domain, settings.certificate_life,
         time.monotonic, sites.routes() if settings.gateway else (), EnrolmentApi(registry).routes(), keys,
@@ -90,7 +93,11 @@ def program(replica: Replica, ports: Ports) -> Program:
         refresh=take_over,
         resynced=orphans.sweep,
         always=(rotation.follow_for_ever, listener.serve_for_ever),
-        leading=(rotation.turn_for_ever, lambda: orphans.follow(sites.sent_namespaces, sites.wake_all)),
+        leading=(
+            rotation.turn_for_ever,
+            lambda: orphans.follow(sites.sent_namespaces, sites.wake_all),
+            catalogs.follow,
+        ),
         statuses=Statuses(registry, sites).changed,
         series=partial(site_series, store, sites),
     )

@@ -22,6 +22,7 @@ from prometheus_client.core import Metric
 
 from . import names
 from .backend import Backend
+from .engine.announcements import Announcements
 from .engine.audit import AuditLogs
 from .engine.controller import Controllers, Signer
 from .engine.histories import Histories
@@ -153,6 +154,7 @@ class Replica:
         log.info("initial list complete; reconciling", extra=self.store.sizes())
         ledgers = Ledgers(self.cluster, self.store, self.queue.add)
         studies = Studies(self.cluster, self.store, self.queue.add)
+        announcements = Announcements(self.cluster, self.store, self.settings)
         reconciler = Reconciler(
             self.cluster, self.store, self.queue, self.settings, self.metrics, program.controllers, program.signer,
             self.access.doubt, self._audit, ledgers, Histories(self.cluster, self.store), studies,
@@ -165,7 +167,7 @@ class Replica:
                 self.queue.done(key)
 
         def statuses(now: datetime) -> Iterable[tuple[Raw, Manifest | None]]:
-            return self._audit.statuses(program.statuses(now), now)
+            return self._audit.statuses(announcements.add_to_statuses(program.statuses(now), now), now)
 
         await _until_one_ends(
             _ended(hold),
@@ -175,6 +177,7 @@ class Replica:
             children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
             *((self._audit.run(), ledgers.follow(), studies.follow()) if SITE in program.controllers else ()),
+            *((announcements.follow(),) if SITE in program.controllers else ()),
             *((client_counts.read_for_ever(self.store, self.queue.add),) if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
             self._resync_for_ever(program.resynced),

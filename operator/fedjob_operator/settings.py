@@ -123,6 +123,8 @@ class Settings:
     site_chart: the chart that such sites install, for their invitations.
     join_code_file: at such a site, the join code. proxy_url: of the HTTP proxy through which it reaches the hub.
     proxy_secret: name of the Secret that has this URL under the key url, if it has a password.
+    webhook_hosts: those that the webhooks of sites in the hub's cluster may have. webhook_proxy_url: the way to them.
+    secret_folders: on a machine, the folder of each of the site's own Secrets.
     unknown_job_seconds: how long a job continues that the hub does not know, perhaps because it was restored.
     hub_cidrs: addresses of the hub or the proxy, to which the pods of jobs may connect; empty for any.
     hub_url: where jobs' servers send their reports, "" for nowhere. hub_name: the DNS name in the hub's certificate.
@@ -159,6 +161,9 @@ class Settings:
     join_code_file: Path | None = None
     proxy_url: str = ""
     proxy_secret: str = ""
+    webhook_hosts: tuple[str, ...] = ("hooks.slack.com",)
+    webhook_proxy_url: str = ""
+    secret_folders: Mapping[str, Path] = field(default_factory=dict)
     unknown_job_seconds: float = 600.0
     hub_cidrs: tuple[str, ...] = ()
     hub_url: str = ""

@@ -45,7 +45,7 @@ def program(replica: Replica, hub: HubLink) -> Program:
         refresh=hub.load,
         resynced=_ready,
         always=(),
-        leading=(hub.follow, hub.report),
+        leading=(hub.follow, hub.report, hub.follow_catalog),
         statuses=lambda now: policy_statuses(store, settings, hub.state, now),
         stopping=hub.farewell,
         series=series,

@@ -172,7 +172,7 @@ class SiteFile(Part):
         default=(),
         strict=False,
         max_length=64,
-        description="Secrets that rules allow: folders with a file for each key.",
+        description="Secrets that rules or the webhook name: folders with a file for each key.",
     )
     config_maps: tuple[Folder, ...] = Field(
         default=(), strict=False, max_length=64, description="ConfigMaps that rules or caBundle name, in the same form."
@@ -368,6 +368,8 @@ def _check_references(document: Document, config: Config) -> None:
         (ca_bundle, config_maps, "configMaps", ("caBundle", "configMap")),
         *((entry.claim, config.claims, "claims", ("data", at, "claim")) for at, entry in enumerate(policy.data)),
     ]
+    if policy.webhook is not None:
+        references.append((policy.webhook.secret, secrets, "secrets", ("policy", "webhook", "secret")))
     datasets = {each.name for each in policy.data}
     for at, rule in enumerate(policy.rules):
         references += [(name, datasets, "data", ("policy", "rules", at, "data")) for name in rule.data or ()]

@@ -173,6 +173,7 @@ def _describe_settings(config: Config, home: Home, abilities: Abilities) -> Sett
         runtime_image="",
         join_code_file=home.join_code_file,
         proxy_url=config.file.proxy.url.rstrip("/"),
+        secret_folders={each.name: Path(each.path) for each in config.file.secrets},
         job_pods=JobPods(security={}),
         containers=Containers(TERMINATION_FILE, RELAY_SOCKET, abilities.find_obstacles),
     )

@@ -19,8 +19,11 @@ also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the
 {{- define "fedjob-site.policy" -}}
 {{- $policy := omit .Values.policy "floor" }}
 {{- with (include "fedjob-site.metrics" . | fromYaml).clientsFrom }}{{ $_ := set $policy "metrics" (dict "scrapeFrom" .) }}{{ end }}
+{{- if and $policy.webhook (.Values.console | default dict).url }}
+{{- $_ := set $policy "webhook" (merge (dict) $policy.webhook (dict "consoleUrl" .Values.console.url)) }}
+{{- end }}
 {{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
-{{- range list "limits" "pods" "peers" "metrics" "audit" "outputs" "issuers" "budgets" }}
+{{- range list "limits" "pods" "peers" "metrics" "audit" "outputs" "issuers" "budgets" "catalog" }}
 {{- if not (get $policy .) }}{{ $_ := unset $policy . }}{{ end }}
 {{- end }}
 {{- with .Values.policy.floor }}

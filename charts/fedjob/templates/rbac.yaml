@@ -92,7 +92,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [fedjob.dev]
-  resources: [federatedjobs, federatedsites, jobreports, sitejobs, sitepolicies]
+  resources: [federatedjobs, federatedsites, jobreports, sitecatalogs, sitejobs, sitepolicies]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -22,7 +22,7 @@ spec:
   - name: operational
     expression: >-
       ["suspend", "resumeAfterAttempt", "server", "startDeadlineSeconds", "activeDeadlineSeconds",
-      "ttlSecondsAfterFinished", "cleanPodPolicy"]
+      "startWhen", "ttlSecondsAfterFinished", "cleanPodPolicy"]
   validations:
   - expression: >-
       !variables.named || variables.own

@@ -29,6 +29,7 @@ from ..resources.observed import Raw, SiteJob, is_of_complete_job, read_site_job
 from ..resources.plan import with_status
 from . import site_reports
 from .answers import Refusal, answered, body, parse
+from .catalogs import ReceivedPublications
 from .registry import TRIES, Registered, Registry, busy, trust
 
 log = logging.getLogger(__name__)
@@ -58,6 +59,7 @@ class SiteApi:
     _unreadable: dict[str, int] = field(default_factory=dict)  # by UID: version of a SiteJob that cannot be sent
 
     def __post_init__(self) -> None:
+        self.publications = ReceivedPublications(self.registry)
         self.begin()
 
     def begin(self) -> None:
@@ -121,7 +123,7 @@ class SiteApi:
         try:
             asked, held, again = await self._receive(site, peer, request)
             found = await self._changes(site, peer, asked, held)
-            return found.model_copy(update={"again": again})
+            return found.model_copy(update={"again": again, "catalog_digest": self.publications.get_digest(site)})
         finally:
             allowance.syncs -= 1
 
@@ -136,11 +138,15 @@ class SiteApi:
         with allowance.milliseconds.timed():
             asked = parse(link.Sync, text)
         epoch = await self._connect(site, peer, asked)
+        with allowance.milliseconds.timed():
+            self.publications.receive(site, asked)
         again = await self._take(site, asked.held, asked.features)
         if again:  # the site repeats them in its next request, for which it must not wait long
             self._waiting.pop(site, None)
             self.changed(site)
-        rest = {"held": (), "epoch": epoch, "wait": min(asked.wait, _AGAIN_SECONDS) if again else asked.wait}
+        has_more = again or asked.catalog_digest != self.publications.get_digest(site)
+        wait = min(asked.wait, _AGAIN_SECONDS) if has_more else asked.wait
+        rest = {"held": (), "catalog": None, "epoch": epoch, "wait": wait}
         return asked.model_copy(update=rest), {one.job: one.digest for one in asked.held}, again
 
     async def _changes(self, site: str, peer: Peer, asked: link.Sync, held: Mapping[str, str]) -> link.Synced:

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TypeVar
 
+from fedjob.api.limits import UNDECIDED_JOBS
 from fedjob.api.v1alpha1.adoption import awaited_claim, job_uid
 from fedjob.telemetry.site_record import SiteRecord
 from fedjob.trust.approvals.register import Register
@@ -557,7 +558,9 @@ class Store:
         entries = [(entry, place) for entry, place in self._entries(job[1]) if entry.turn]
         before = next((i for i, (_, place) in enumerate(entries) if place == job), len(entries))
         waiting = sum(entry.turn == "waits" for entry, _ in entries[:before])
-        return waiting + sum(entry.turn == "holds" and place != job for entry, place in entries)
+        running = sum(entry.turn == "holds" and place != job for entry, place in entries)
+        undecided = sum(entry.turn == "asks" for entry, _ in entries)
+        return waiting + running + max(undecided - UNDECIDED_JOBS.value, 0)
 
     def _next_in_turn(self, job: Place, old: _Seen | None, new: _Seen | None) -> tuple[Key, ...]:
         """Return the keys of the jobs that may start, now that a job of their namespace has moved in the queue."""

@@ -148,7 +148,8 @@ class Sync(Message):
     bundle: digest of its trust bundle. address: of the hub, as the site knows it. unknown: jobs that the last reply
     called so. wait: seconds to wait for changes. uninstalled: the site's release or namespace is being deleted.
     features: what the site understands beyond the first release; `version` does not tell. paused: jobs that the last
-    reply called so; None from a site of an earlier release.
+    reply called so; None from a site of an earlier release. catalog_digest: of what the site publishes, "" for
+    nothing. catalog: that publication, if the last reply had another digest.
     """
 
     epoch: Count = 0
@@ -161,6 +162,8 @@ class Sync(Message):
     paused: Jobs | None = None
     wait: Annotated[float, Field(ge=0, le=60)] = 0
     uninstalled: bool = False
+    catalog_digest: Annotated[str, Field(max_length=64)] = ""
+    catalog: str | None = None
     features: Annotated[tuple[Annotated[str, Field(max_length=64)], ...], Field(max_length=64, fail_fast=True)] = ()
 
 
@@ -180,6 +183,7 @@ class Synced(Message):
     assign: missing and changed jobs. remove: jobs that have been deleted. unknown: jobs that the hub does not know, as
     after it was restored from a backup. again: jobs whose status the hub could not store. trust: if it has changed.
     address: at which the site reaches the hub. paused: jobs to keep without pods, as the hub is restoring them.
+    catalog_digest: of the site's publication as the hub has it; None from a hub of an earlier release.
     """
 
     epoch: Count
@@ -189,6 +193,7 @@ class Synced(Message):
     paused: Jobs = ()
     again: Jobs = ()
     trust: Trust | None = None
+    catalog_digest: Annotated[str, Field(max_length=64)] | None = None
     address: Annotated[str, Field(max_length=512)] = ""
 
 

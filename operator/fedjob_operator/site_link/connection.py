@@ -31,6 +31,7 @@ from ..controllers.common.certificate import renewal_time
 from ..controllers.common.conditions import FALSE, TRUE, State
 from ..kube import certificate_secret
 from ..kube.cluster import ApiError, Cluster
+from ..kube.publications import Publications
 from ..rate import Rate
 from ..resources import link
 from ..resources.plan import KMS_UNAVAILABLE, Issue, NotSigned
@@ -44,6 +45,7 @@ from .site_jobs import SiteJobs
 log = logging.getLogger(__name__)
 
 _SETTLE_SECONDS = 0.3  # several changes of a status travel together
+_CATALOG_SECONDS = 2.0
 _APPROVAL_SECONDS = 2.0
 _PAUSES = (0.5, 1.0, 2.0)  # seconds between attempts to reach the hub, with jitter
 _FINAL_SECONDS = 10.0  # after a refusal that only a person can resolve
@@ -88,11 +90,15 @@ class HubLink:
     _ending: bool = False  # the process was told to stop
     _cluster_uid: str = ""
     _announced: str = ""  # the hub's address by its own word, which it repeats until the site confirms it
+    _hub_catalog: str | None = None  # digest of the publication that the hub has; None if it takes none
     _news: asyncio.Event = field(default_factory=asyncio.Event)
     _saves: Rate = field(
         default_factory=lambda: Rate(limits.REGISTRATION_WRITES.value / 60, limits.REGISTRATION_WRITES.value)
     )
     _signing_seconds: Rate = field(default_factory=lambda: Rate(limits.SIGNING_WAIT.value, _SIGNING_BURST_SECONDS))
+
+    def __post_init__(self) -> None:
+        self._publications = Publications(self.jobs.store)
 
     @property
     def site(self) -> str:
@@ -319,6 +325,19 @@ class HubLink:
                 except Exception as e:  # noqa: BLE001 - `_reconnect` meets and shows the same error
                     log.info("cannot report now; the next sync has all", extra={"peer": "hub", "error": str(e)})
 
+    async def follow_catalog(self) -> None:
+        """Request a report whenever the site's publication changes, until cancelled."""
+        reported = ""
+        while True:
+            await asyncio.sleep(_CATALOG_SECONDS)
+            if (publication := self._read_publication()) != reported:
+                reported = publication
+                self._news.set()
+
+    def _read_publication(self) -> str:
+        known = self._known
+        return self._publications.read(self.settings.namespace, known.trust_domain) if known is not None else ""
+
     async def farewell(self) -> None:
         """Tell the hub if the operator stops because the site is uninstalled."""
         self._ending = True
@@ -367,6 +386,8 @@ class HubLink:
         await self.jobs.inventory.refresh()
         report = self.jobs.report()
         wait = 0.0 if report.more else wait
+        publication = self._read_publication()
+        catalog_digest = names.digest(publication, 64) if publication else ""
         asked = link.Sync(
             epoch=self._epoch,
             cluster=self._cluster_uid,
@@ -379,10 +400,13 @@ class HubLink:
             wait=wait,
             uninstalled=uninstalled,
             features=link.FEATURES,
+            catalog_digest=catalog_digest,
+            catalog=None if self._hub_catalog in (None, catalog_digest) else publication,
         )
         reply = await self._client_of(known).call(link.SYNC, asked, known.credentials, link.Synced, wait)
         if reply.epoch != self._epoch:  # the hub may have been restored from a backup, without what it was told
             self.jobs.disconnected()
+        self._hub_catalog = reply.catalog_digest
         self.jobs.reported(report, reply.again)
         return reply
 

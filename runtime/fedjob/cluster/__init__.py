@@ -9,6 +9,7 @@
 All calls block, and work in a notebook. Each can raise `Unreachable`, `AccessDenied` or another `ClusterError`.
 """
 
+from .catalogs.records import Catalog, Dataset, SiteRule
 from .errors import (
     AccessDenied,
     ClusterError,
@@ -25,8 +26,10 @@ from .job import Job, Series
 
 __all__ = [
     "AccessDenied",
+    "Catalog",
     "Cluster",
     "ClusterError",
+    "Dataset",
     "Job",
     "JobNotFound",
     "JobRejected",
@@ -34,6 +37,7 @@ __all__ = [
     "JobStatus",
     "Notice",
     "Series",
+    "SiteRule",
     "SiteStatus",
     "TargetExists",
     "Transfer",

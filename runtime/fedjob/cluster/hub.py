@@ -15,6 +15,7 @@ from ..api import can_be_job
 from ..api.v1alpha1.names import FEDERATED_JOB
 from ..errors import ConfigError, require_posix
 from .access import needs
+from .catalogs.records import Catalog
 from .errors import JobNotFound
 from .events import JobStatus, Notice, Transfer, listening
 from .job import Job, Series
@@ -165,6 +166,12 @@ class Cluster:
         what = f"list jobs (federatedjobs.fedjob.dev) in namespace {self.namespace}"
         found = self._session.run(lambda cluster: listed(cluster, FEDERATED_JOB, self.namespace, what))
         return [Job(self._session, each) for each in found["items"]]
+
+    def list_catalogs(self) -> dict[str, Catalog]:
+        """Return the sites that the namespace may use, by name, each with what it has published."""
+        from .catalogs.reading import list_catalogs
+
+        return self._session.run(list_catalogs)
 
     def _read(
         self,

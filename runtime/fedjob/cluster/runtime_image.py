@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..api.v1alpha1.names import FEDERATED_JOB
+from ..api.v1alpha1.names import FEDERATED_JOB, SITE_CATALOG
 from .client import Connection
 from .errors import ApiFailure
 
@@ -14,7 +14,9 @@ _ARGUMENT = "--runtime-image="
 
 async def find_runtime_image(cluster: Connection) -> str:
     """Return the image of jobs without `trainer.image`, "" if it is unknown. Raises ClusterError."""
-    return await _read_from_operator(cluster) or await _read_from_latest_job(cluster)
+    return (
+        await _read_from_catalog(cluster) or await _read_from_operator(cluster) or await _read_from_latest_job(cluster)
+    )
 
 
 async def list_if_allowed(cluster: Connection, path: str, query: list[tuple[str, str]]) -> list[Any]:
@@ -25,6 +27,11 @@ async def list_if_allowed(cluster: Connection, path: str, query: list[tuple[str,
         if e.status in (403, 404):
             return []
         raise
+
+
+async def _read_from_catalog(cluster: Connection) -> str:
+    catalogs = await list_if_allowed(cluster, SITE_CATALOG.path(cluster.namespace), [("limit", "1")])
+    return str(catalogs[0]["spec"].get("runtimeImage", "")) if catalogs else ""
 
 
 async def _read_from_operator(cluster: Connection) -> str:

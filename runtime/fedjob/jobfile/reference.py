@@ -11,6 +11,7 @@ import sys
 from pydantic import BaseModel
 
 from fedjob.api.limits import table
+from fedjob.api.v1alpha1.catalog import CatalogSpec
 from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob.api.v1alpha1.policy import PolicySpec, PolicyStatus
 from fedjob.api.v1alpha1.site import SiteSpec, SiteStatus
@@ -71,6 +72,13 @@ _SECTIONS: tuple[tuple[str, str, type[BaseModel], str], ...] = (
         "spec",
     ),
     ("SiteJob status", "Observed state of an assignment.", SiteJobStatus, "status"),
+    (
+        "SiteCatalog",
+        "A site that the jobs of a namespace may use, with what it has published for them. The hub writes it. Listed by "
+        "`fedjob data catalog`.",
+        CatalogSpec,
+        "spec",
+    ),
     (
         "JobReport",
         "Records of the job with the same name, for `fedjob report` and the web console. The hub writes it, and it is "

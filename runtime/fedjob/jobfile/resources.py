@@ -21,9 +21,10 @@ T = TypeVar("T", bound=BaseModel)
 _MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
 _MAX_DOCUMENTS = 256
 _BESIDE_POLICY = ("data", "caBundle")  # values of the site's chart that are fields of its SitePolicy
-_IN_POLICY = frozenset(
-    {"rules", "limits", "floor", "exchange", "peers", "pods", "issuers", "suspend", "budgets", "audit", "outputs"}
-)
+_IN_POLICY = frozenset({
+    "rules", "limits", "floor", "exchange", "peers", "pods", "issuers", "suspend", "budgets", "audit", "outputs",
+    "catalog", "webhook",
+})  # fmt: skip
 _PROTECTING_VALUES = ("policy", "data", "networkPolicy")
 
 

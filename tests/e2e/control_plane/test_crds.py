@@ -796,6 +796,7 @@ COLUMNS = {
     "FederatedJob": {"STATE": "Training", "ROUND": "4", "OF": "10", "SITES": "2/2", "RESTARTS": "2", "ETA": "61",
                      "DEGRADED": "False", "FAILURE": ""},
     "FederatedSite": {"TYPE": "Local", "APPROVED": "true", "ORGANISATION": "Hospital A"},
+    "SiteCatalog": {"IMAGE": "example/runtime:1"},
     "JobReport": {"EXTENT": "Complete"},
     "SiteJob": {"JOB": "digits", "FROM": "team-a", "ACCEPTED": "True", "RUNNING": "True", "FINISHED": "NotFinished",
                 "RESTARTS": "0", "SITE": "hospital-a", "WHY": "why"},

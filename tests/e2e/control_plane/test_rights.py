@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[3]
 # blockOwnerDeletion need the finalizers where OwnerReferencesPermissionEnforcement is on.
 APPLIED = {
     "configmaps", "networkpolicies", "persistentvolumeclaims", "poddisruptionbudgets", "secrets", "services", "sitejobs",
-    "jobreports",
+    "jobreports", "sitecatalogs",
 }  # fmt: skip
 SILENT = {
     ("update", "federatedjobs/finalizers"),

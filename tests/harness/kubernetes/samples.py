@@ -112,6 +112,7 @@ def sample(kind: str) -> Raw:
         return job()
     name, spec = {
         "FederatedSite": ("hospital-a", _SITE),
+        "SiteCatalog": ("hospital-a", {"runtimeImage": "example/runtime:1"}),
         "JobReport": ("digits", {"attempt": 1, "extent": "Complete", "records": "eJyrrgUAAXUA+Q=="}),
         "SiteJob": ("fj-digits-hospital-a", _SITE_JOB),
         "SitePolicy": ("default", _POLICY),

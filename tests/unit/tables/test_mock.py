@@ -99,6 +99,7 @@ def test_values_are_missing_only_on_request():
         (field("a", "string", pattern="abc", maxLength=2), 'field "a": found no value'),
         (field("a", "string", pattern=r"\pL+"), 'field "a": cannot draw text for its "pattern"'),
         (field("a", "string", minLength=10**9), 'field "a": "minLength" is 1000000000'),
+        (field("a", "string", enum=["\x1b[2J"]), "has the control character"),
         (field("a", "string", pattern="a^b"), 'a value of column "a" is not of the form'),
     ],
 )

@@ -5,13 +5,28 @@ may want to change is a field of a resource instead.
 `python -m fedjob.jobfile.reference limits > docs/reference/limits.md` prints the page.
 """
 
-from . import connections, console, hub, jobs, policies, reports, results, site_records, sites, workflows
+from . import (
+    catalogs,
+    connections,
+    console,
+    hub,
+    jobs,
+    policies,
+    rehearsals,
+    reports,
+    results,
+    site_records,
+    sites,
+    workflows,
+)
+from .catalogs import *  # noqa: F403
 from .connections import *  # noqa: F403
 from .console import *  # noqa: F403
 from .hub import *  # noqa: F403
 from .jobs import *  # noqa: F403
 from .limit import Limit as Limit
 from .policies import *  # noqa: F403
+from .rehearsals import *  # noqa: F403
 from .reports import *  # noqa: F403
 from .results import *  # noqa: F403
 from .site_records import *  # noqa: F403
@@ -24,10 +39,12 @@ _SUBJECTS = (
     hub,
     connections,
     jobs,
+    rehearsals,
     workflows,
     reports,
     policies,
     site_records,
+    catalogs,
     console,
 )  # in the order of the page
 

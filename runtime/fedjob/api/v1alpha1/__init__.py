@@ -1,1 +1,1 @@
-"""fedjob.dev/v1alpha1: FederatedJob, FederatedSite, JobReport, SiteJob and SitePolicy as pydantic models."""
+"""fedjob.dev/v1alpha1: FederatedJob, FederatedSite, JobReport, SiteCatalog, SiteJob and SitePolicy as pydantic models."""

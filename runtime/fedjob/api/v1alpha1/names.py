@@ -82,6 +82,7 @@ class Kind:
 FEDERATED_JOB = Kind("FederatedJob", GROUP, "v1alpha1", "federatedjobs")
 FEDERATED_SITE = Kind("FederatedSite", GROUP, "v1alpha1", "federatedsites")
 JOB_REPORT = Kind("JobReport", GROUP, "v1alpha1", "jobreports")
+SITE_CATALOG = Kind("SiteCatalog", GROUP, "v1alpha1", "sitecatalogs")
 SITE_JOB = Kind("SiteJob", GROUP, "v1alpha1", "sitejobs")
 SITE_POLICY = Kind("SitePolicy", GROUP, "v1alpha1", "sitepolicies")
 POD = Kind("Pod", "", "v1", "pods")

@@ -42,6 +42,7 @@ from fedjob.api.v1alpha1.work import WorkStatus
 from fedjob.api.v1alpha1.workflows.custom import FreeForm
 
 POLICY_NAME = "default"
+MOST_ANNOUNCED = 2048
 LastWords = Literal["ExitCode", "Location", "Full"]  # the strictest first
 NodeLabelValues = Annotated[tuple[LabelValue, ...], Field(strict=False, min_length=1, max_length=32)]
 
@@ -340,6 +341,44 @@ class DataVolume(Part):
     )
 
 
+class CatalogEntry(Part):
+    """The description of a dataset, for the authors of jobs."""
+
+    name: DnsLabel = Field(description="Name of the dataset in spec.data of the SitePolicy.")
+    description: str | None = Field(
+        default=None,
+        max_length=2000,
+        title="text",
+        description="Plain text, such as the cohort and the names of its files. Default: none.",
+    )
+    schema_: str | None = Field(
+        default=None,
+        alias="schema",
+        max_length=65_536,
+        title="the text of a schema.json, such as a block after `schema: |`",
+        description="Frictionless Table Schema, as JSON text. Default: none.",
+    )
+
+
+class Webhook(Part):
+    """An incoming webhook of Slack or Mattermost."""
+
+    secret: DnsName = Field(
+        description="Secret in the policy's namespace, with the https URL under the key url, and optionally the "
+        "server's CA under ca.crt."
+    )
+    console_url: str | None = Field(
+        default=None,
+        max_length=512,
+        pattern=r"^https?://([A-Za-z0-9.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9_-]+)*/?$",
+        title="a URL, such as https://fedjob.example.org",
+        description="Address of the site's console, for links. Default: console.url of the chart or of site.yaml.",
+    )
+    direct: bool | None = Field(
+        default=None, description="Whether to bypass the proxy, as for an internal chat server. Default: false."
+    )
+
+
 class CaBundle(Part):
     """CA certificates that scripts trust for outgoing HTTPS."""
 
@@ -492,6 +531,11 @@ class Rule(Part):
         default=None,
         description="Whether a person may approve all jobs of a study at once (spec.study.scope). Default: Allow.",
     )
+    publish: bool | None = Field(
+        default=None,
+        description="Whether the hub and the rule's namespaces see its name, images, workflows and approval. "
+        "Default: false.",
+    )
     valid_until: Timestamp | None = Field(default=None, description="Expiry time of the rule. Default: never.")
 
     @property
@@ -541,6 +585,16 @@ class PolicySpec(Part):
         max_length=256,
         description="Data volumes of the site, each name once. Hubs see only names and versions.",
     )
+    catalog: tuple[CatalogEntry, ...] = Field(
+        default=(),
+        strict=False,
+        max_length=256,
+        description="Datasets to publish, each name once. The hub shows one to the namespaces of the rules that allow "
+        "it. Default: none.",
+    )
+    webhook: Webhook | None = Field(
+        default=None, description="Chat channel that is told about jobs that wait for approval. Default: none."
+    )
     budgets: tuple[PrivacyBudget, ...] = Field(
         default=(),
         strict=False,
@@ -569,6 +623,7 @@ class PolicySpec(Part):
     def _broken_rules(self) -> Iterator[Broken]:
         yield from repeated([volume.name for volume in self.data], ("data",), "volume")
         yield from repeated([rule.name for rule in self.rules], ("rules",), "rule")
+        yield from repeated([entry.name for entry in self.catalog], ("catalog",), "dataset")
         issuers = [issuer.name for issuer in self.issuers]
         yield from repeated(issuers, ("issuers",), "issuer")
         for number, rule in enumerate(self.rules):
@@ -664,6 +719,12 @@ class PolicyStatus(WorkStatus):
     budget_summary: Note | None = Field(default=None, description="The same as text, such as ε 3.2/8.")
     ledger_entries: Count | None = Field(
         default=None, description="Number of entries that the site's ledger has had. A ledger with fewer is refused."
+    )
+    announced: tuple[DnsLabel, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=MOST_ANNOUNCED,
+        description="Digests of the waiting requests that spec.webhook has been told about.",
     )
     pod_defaults: PodDefaults | None = Field(
         default=None,

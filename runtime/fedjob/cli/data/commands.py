@@ -1,4 +1,4 @@
-"""`fedjob data check` and `fedjob data schema`. They read local files only, and contact no hub."""
+"""The subcommands of `fedjob data`. Those that read a table contact no hub."""
 
 # ruff: noqa: ARG001 - typer needs a parameter for each option; `_collect_options` reads them from the context
 from __future__ import annotations
@@ -16,10 +16,14 @@ from ...base.text.formatting import plural
 from ...errors import ConfigError
 from ...tabular import table_files
 from ...tabular.tables.options import Options
+from ..cluster.options import Context, Kubeconfig, Namespace
+from ..cluster.runner import from_cluster, refuse
 from ..options import Output, OutputOption
+from . import catalog
 from . import options as file_options
 
 if TYPE_CHECKING:
+    from ...cluster.client import Connection
     from ...tabular.tables.schema import Schema
     from ...tabular.tables.validation import Checked
     from .findings import Overlap
@@ -29,7 +33,7 @@ _VIOLATED, _INVALID = 1, 2
 _LISTED_ROWS = 100
 
 app = typer.Typer(
-    help="Check a site's tables against the agreed schema, draft a schema, or draw mock rows.",
+    help="Read the sites' catalogs, draw mock rows, check tables against a schema, or draft one.",
     no_args_is_help=True,
     rich_markup_mode="markdown",
 )
@@ -139,14 +143,25 @@ def draft(
         )
 
 
-@app.command(epilog="Exit codes: 0 success, 2 invalid schema or option, 3 no such catalog entry, 130 interrupted.")
+app.command(epilog=catalog.EXIT_CODES)(catalog.catalog)
+
+
+@app.command(epilog=catalog.EXIT_CODES)
 def mock(
-    schema: SchemaFile,
+    schema: Annotated[
+        Path | None, typer.Argument(metavar="[SCHEMA]", help="Table Schema, in JSON or YAML.", show_default=False)
+    ] = None,
+    published: Annotated[
+        str, typer.Option("--from", metavar="SITE/DATA", help="Use the schema in a site's catalog.", show_default=False)
+    ] = "",
     rows: Annotated[int, typer.Option(min=1, help="Number of rows.")] = 200,
     seed: Annotated[int, typer.Option(min=0, help="Seed. The same seed gives the same rows.")] = 0,
     missing_rate: Annotated[
         float, typer.Option(min=0, max=1, help="Share of missing values in the fields that are not required.")
     ] = 0.0,
+    namespace: Namespace = None,
+    context: Context = None,
+    kubeconfig: Kubeconfig = None,
 ) -> None:
     """Print random rows that are valid against a schema, as CSV.
 
@@ -154,10 +169,20 @@ def mock(
 
     Example: `fedjob data mock schema.json > patients.csv`
     """
+    site, _, data = published.partition("/")
+    if bool(schema) == bool(published) or (published and not data):
+        refuse("expected either a schema's file, or --from SITE/DATA as `fedjob data catalog` lists them")
+
+    async def fetch(cluster: Connection) -> Mapping[str, Any]:
+        from ...cluster.catalogs.reading import find_schema
+
+        return await find_schema(cluster, site, data)
+
+    source = schema or from_cluster(kubeconfig, context, namespace, fetch, "")
     with _exit_on_error("fedjob data mock"):
         from ...tabular.tables.mock import draw_table
 
-        table = draw_table(table_files.load_schema(schema), rows, seed, missing_rate)
+        table = draw_table(table_files.load_schema(source), rows, seed, missing_rate)
     emit(table)
 
 

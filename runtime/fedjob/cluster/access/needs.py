@@ -92,7 +92,7 @@ def site_console() -> list[Right]:
 
 def hub_console() -> list[Right]:
     """Return the permissions of `fedjob console` in a namespace of jobs."""
-    return [*rights("get list watch", _JOBS), Right("get", _REPORTS)]
+    return [*rights("get list watch", _JOBS), Right("get", _REPORTS), Right("list", "sitecatalogs.fedjob.dev")]
 
 
 def hub_backup(hub: str) -> list[Right]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ from .options import Options
 from .schema import Field, Schema
 
 MOST_CELLS = 5_000_000
+_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # a site's schema must not control the terminal
 _ATTEMPTS = 5  # by chance, the last row of a short table can look like a total
 
 
@@ -92,6 +94,8 @@ def _select(row: Mapping[str, str], key: tuple[str, ...]) -> tuple[str, ...]:
 
 def _find_problem(text: str, schema: Schema, rows: int) -> str:
     """Return what `fedjob data check` has against a table, "" if nothing."""
+    if control := _CONTROL.search(text):
+        return f"a name or a value has the control character {control[0]!r}; remove it from the schema"
     try:
         checked = validation.check(io.BytesIO(text.encode()), schema, Options())
     except ValueError as e:

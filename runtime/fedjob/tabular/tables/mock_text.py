@@ -6,7 +6,7 @@ import re
 import string
 import warnings
 from collections.abc import Iterator
-from re import _parser  # type: ignore[attr-defined]  # the standard library has no public parser
+from re import _parser  # the standard library has no public parser
 from typing import Any
 
 from numpy.random import Generator

@@ -11,6 +11,7 @@ from fedjob.api import JobSpec, PolicySpec
 from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, AllowedImage, Rule
 from fedjob.trust.policy.limits import sections
+from fedjob.trust.policy.publication import list_unpublished
 
 _MOST_IMAGE_PAIRS = 16  # of two rules, for which wildcards are compared; the operator does this for every pair of rules
 
@@ -33,6 +34,7 @@ def settings(policy: PolicySpec) -> Iterator[str]:
                 yield f"rules[{at}].data: no entry of data is named {name}; correct the name, or add the entry"
         if why := _why_bypassed(policy, at):
             yield f"rules[{at}]: {why}"
+    yield from list_unpublished(policy)
 
 
 def unmasked_initial_model(policy: PolicySpec, job: JobSpec) -> str:

@@ -1,0 +1,1 @@
+"""What sites have published for a namespace, and the check of a job against it."""
