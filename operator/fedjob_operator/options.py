@@ -94,7 +94,11 @@ def _parser() -> argparse.ArgumentParser:
         default=600.0,
         help="how long a job keeps its pods while it waits for an approval, a suspended site or a queue",
     )
-    add("--compatibility-version", choices=("0.1",), help="earlier version whose defaults and reasons new jobs get")
+    add(
+        "--compatibility-version",
+        choices=("0.1", "0.2"),
+        help="earlier version whose defaults and reasons new jobs get",
+    )
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")
     add("--resync-seconds", type=float, default=300.0, help="interval between relists")
@@ -127,6 +131,17 @@ def _add_link(add: Callable[..., object]) -> None:
         type=float,
         default=600.0,
         help="how long a job continues that the hub does not know, as after it was restored from a backup",
+    )
+    add(
+        "--webhook-hosts",
+        default=",".join(Settings.webhook_hosts),
+        help="HOST[:PORT] that the webhooks of sites in the hub's cluster may have, separated by commas",
+    )
+    add(
+        "--webhook-proxy-url",
+        type=_proxy,
+        default=os.environ.get("FEDJOB_WEBHOOK_PROXY_URL", ""),
+        help="http://[USER:PASSWORD@]HOST:PORT of the proxy through which the hub reaches them; default: none",
     )
     add("--proxy-secret", default="", help="Secret with this URL under the key url, for the pods of jobs")
     add("--join-code-file", type=Path, help="join code of a site in another cluster; only with --controllers=site")
@@ -197,6 +212,8 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         site_chart=given.site_chart,
         join_code_file=given.join_code_file,
         proxy_url=given.proxy_url,
+        webhook_hosts=tuple(host.lower().removesuffix(":443") for host in _names(given.webhook_hosts)),
+        webhook_proxy_url=given.webhook_proxy_url,
         proxy_secret=given.proxy_secret,
         unknown_job_seconds=given.unknown_job_seconds,
         hub_cidrs=_names(given.hub_cidrs),

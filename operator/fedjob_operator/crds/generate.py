@@ -26,12 +26,13 @@ from fedjob.api import (
     SitePolicy,
     SiteStatus,
 )
+from fedjob.api.v1alpha1.catalog import SiteCatalog
 from fedjob.api.v1alpha1.job_report import JobReport
 from fedjob.jobfile import inlined
 from fedjob.jobfile.schema import takes_integers, type_of
 from fedjob.jobfile.variants import VARIANTS
 
-from ..names import FEDERATED_JOB, FEDERATED_SITE, GROUP, JOB_REPORT, SITE_JOB, SITE_POLICY, Kind
+from ..names import FEDERATED_JOB, FEDERATED_SITE, GROUP, JOB_REPORT, SITE_CATALOG, SITE_JOB, SITE_POLICY, Kind
 from . import cel_rules
 from .cel_rules import Rule
 from .workflow_rules import workflow_rules
@@ -47,6 +48,7 @@ _KEYED: Final = {
     "sites": "name",
     "env": "name",
     "data": "name",
+    "catalog": "name",
     "gpuTypes": "name",
     "issuers": "name",
     "budgets": "name",
@@ -102,6 +104,7 @@ RESOURCES: Final = (
             Column("Of", ".spec.workflow.rounds", "integer"),
             Column("Sites", ".status.siteSummary.text"),
             Column("Duration", ".status.duration"),
+            Column("Missing", ".status.siteSummary.missing"),
             Column("ETA", ".status.progress.etaSeconds", "integer", wide=True),
             Column("Restarts", ".status.server.restarts", "integer", wide=True),
             Column("Degraded", _condition("Degraded"), wide=True),
@@ -166,6 +169,7 @@ RESOURCES: Final = (
         ),
     ),
     Resource(JOB_REPORT, JobReport, None, "fjr", {}, (Column("Extent", ".spec.extent"),)),
+    Resource(SITE_CATALOG, SiteCatalog, None, "scat", {}, (Column("Image", ".spec.runtimeImage"),)),
 )
 
 

@@ -76,8 +76,16 @@ def compatibility_version(job: Raw, of_the_hub: str) -> str:
     """Return the version whose defaults a FederatedJob has, "" for the current one. It is fixed when the job starts."""
     status: Raw = job.get("status") or {}
     if "startTime" not in status:
-        return of_the_hub
+        return V0_1 if of_the_hub == V0_1 else ""  # 0.2 differs only in `default_start_when`
     return V0_1 if "quorum" not in status else str(status.get("compatibilityVersion") or "")  # 0.1 wrote neither
+
+
+def default_start_when(job: Raw, of_the_hub: str) -> str:
+    """Return the default of a FederatedJob's spec.startWhen. It is fixed when the job starts."""
+    status: Raw = job.get("status") or {}
+    if "startTime" in status:
+        return str(status.get("startWhen") or "Quorum")
+    return "Quorum" if of_the_hub else "AllDecided"
 
 
 def with_defaults(spec: Raw, version: str) -> Raw:

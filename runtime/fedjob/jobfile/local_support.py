@@ -24,6 +24,7 @@ CLUSTER_ONLY: Mapping[str, str] = MappingProxyType(
         "spec.trainer.sharedMemory": "local processes share /dev/shm",
         "spec.failurePolicy.rules[].onReasons": "a local run has no evictions or memory limits, so the rule "
         "never matches",
+        "spec.startWhen": "a local run waits for no approvals",
         "spec.suspend": "stop a local run with Ctrl-C and continue it with --resume",
         "spec.resumeAfterAttempt": "continue a failed local run with --resume",
         "spec.ttlSecondsAfterFinished": "run folders are kept until you delete them",

@@ -121,6 +121,8 @@ def compose_status(context: Context, memory: PersistedState, volume: EarlierVolu
     inherited = _read_status(record) if record else {"runningTime": stamp(context.now)}
     status = {"startTime": stamp(context.now), "quorum": memory.quorum, "attempt": 1, **inherited}
     status["server"] = {"run": max(volume.last_run, 1), "storageClassName": volume.claim.storage_class}
+    if memory.awaits_all_sites:
+        status["startWhen"] = "AllDecided"
     status["adoption"] = {
         "claim": volume.claim.name,
         "jobUid": volume.claim.job_uid,

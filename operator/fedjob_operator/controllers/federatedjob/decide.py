@@ -20,7 +20,7 @@
       │
     no initial model yet, or not its turn? ──► wait                        phases/pending.py
       │
-    run the server, assign the sites, watch for the result                 phases/running.py
+    ask the sites, run the server, watch for the result                    phases/running.py
 
 Every step takes the `Context` of the reconcile and the job's `PersistedState`, named `memory`. The plan writes the
 latest `memory` to the status, where the next reconcile finds it.
@@ -68,7 +68,8 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
         return _report_invalid_spec(seen, now, version, error)
 
     context = Context(seen, job, now, replace(settings, compatibility_version=version), trust)
-    memory = _recall_state(context)
+    start_when = job.spec.start_when or deprecated.default_start_when(seen.job, settings.compatibility_version)
+    memory = replace(_recall_state(context), awaits_all_sites=start_when == "AllDecided")
     if problem := adoption.check(context, memory):
         return restoring.wait(context, memory, problem)
     if volume := adoption.find_requested(context, memory):

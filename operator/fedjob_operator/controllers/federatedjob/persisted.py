@@ -32,6 +32,7 @@ class PersistedState:
     compatibility_version: the earlier version whose defaults the job keeps, "" for none.
     completed_rounds: the most that were reported before the server's present run.
     continued_after: the last attempt that failed and was continued, or after which the sites changed; 0 for none.
+    awaits_all_sites: each attempt waits for every site's decision, by spec.startWhen or its default.
     """
 
     attempt: int = 1
@@ -53,6 +54,7 @@ class PersistedState:
     completed_rounds: int = 0
     initial: InitialModel = NO_INITIAL_MODEL
     continued_after: int = 0
+    awaits_all_sites: bool = False
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -88,6 +90,7 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
         compatibility_version=compatibility_version,
         completed_rounds=_read_count(server, "completedRounds"),
         continued_after=_read_count(server, "continuedAfter"),
+        awaits_all_sites=status.get("startWhen") == "AllDecided",
     )
 
 

@@ -57,6 +57,11 @@ class SiteView:
     evaluate_only: bool = False
 
     @property
+    def is_undecided(self) -> bool:
+        """Whether the site has neither accepted, refused nor denied the job."""
+        return self.state in ("Assigning", "Assigned", "Waiting")
+
+    @property
     def revoked(self) -> bool:
         """Whether the job's server must refuse the site."""
         return self.state == "Refused" and self.reason in revocation.REASONS

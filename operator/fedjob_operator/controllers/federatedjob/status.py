@@ -10,7 +10,8 @@ from typing import Any
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.reasons import REMOVED
-from fedjob.base.text.formatting import seconds_text
+from fedjob.base.text.formatting import names_text, seconds_text
+from fedjob.telemetry import missing_sites
 
 from ... import names
 from ...resources import standing
@@ -29,6 +30,7 @@ _BAD_WHEN_TRUE = frozenset({"Degraded", "Failed"})
 _QUIET = frozenset({
     "NotFinished", "NotStarted", "NotAccepted", "AllSites", "Finished", "Waiting", "WaitingForSites", "Issuing",
     "Issued", "Pending", "Admitted", "Training", "Failed", "NoSiteYet", "Available", "Requesting", "NextInLine",
+    "Queued",
 })  # fmt: skip
 _NOT_STARTED = State(FALSE, "NotStarted")
 _ALL_SITES = State(FALSE, "AllSites")
@@ -44,6 +46,7 @@ _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
+    "startWhen", "missingSites",
 )  # fmt: skip
 
 
@@ -74,6 +77,7 @@ def compose(facts: StatusInput) -> Plan:
     states |= readiness.of_job(states)
     conditions = settle(known, states, facts.seen.job["metadata"]["generation"], facts.now)
     status = {**_numbers(facts), "conditions": conditions}
+    status |= _describe_missing_sites(facts, status)
     status = {key: status[key] for key in _KEYS if status.get(key) is not None}
     missed = _missed_report(facts)
     if _same(status, before) and not missed:
@@ -90,6 +94,19 @@ def compose(facts: StatusInput) -> Plan:
     changes = transitions(known, others, _BAD_WHEN_TRUE, _QUIET, ended=facts.memory.verdict is not None)
     events = (*changes, *news, *_absentees(facts))
     return Plan(status=status, events=events)
+
+
+def _describe_missing_sites(facts: StatusInput, status: Raw) -> dict[str, Any]:
+    """Return the fields that name the sites which a complete job's result lacks. status: the operator's new fields."""
+    if facts.memory.verdict is None or not facts.memory.verdict.complete:
+        return {}
+    reported = _sites_by_name(facts)
+    entries = [{**reported.get(entry["name"], {}), **entry} for entry in status["sites"] or ()]
+    missing = [site.name for site in missing_sites.find_in_resource({**_before(facts), **status, "sites": entries})]
+    if not missing:
+        return {}
+    summary = {**(status["siteSummary"] or {}), "missing": names_text(missing, 2)}
+    return {"missingSites": missing, "siteSummary": summary}
 
 
 def _tracking(facts: StatusInput) -> dict[str, State]:
@@ -218,6 +235,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "runtimeImage": memory.image or None,
         "quorum": memory.quorum or None,
         "compatibilityVersion": memory.compatibility_version or None,
+        "startWhen": "AllDecided" if memory.awaits_all_sites else None,
         "startTime": _time(memory.started_at),
         "runningTime": _time(memory.running_at),
         "completionTime": _time(memory.ended_at),
@@ -247,7 +265,7 @@ def _state(facts: StatusInput) -> str:
     if facts.job is None:
         return before  # its pods keep running
     if facts.admitted is not None and facts.admitted.status == FALSE:
-        return facts.admitted.reason
+        return _summarize_wait(facts.admitted, facts.views)
     if reason := _hindrance(facts):
         return reason
     if _progressing(facts).status == TRUE:
@@ -256,6 +274,13 @@ def _state(facts: StatusInput) -> str:
         return before  # between two runs of the server, or between the last round and the result
     restarted = memory.server.run > 1 or before in DEATHS or any(view.restarts for view in facts.views)
     return "Restarting" if restarted else "Starting"
+
+
+def _summarize_wait(admitted: State, views: Sequence[SiteView]) -> str:
+    """Return the state of a job that may not have pods: what an undecided site reports, or else the hub's reason."""
+    if admitted.reason != "WaitingForDecisions":
+        return admitted.reason
+    return next((view.reason for view in views if view.is_undecided and view.reason), admitted.reason)
 
 
 def _hindrance(facts: StatusInput) -> str:

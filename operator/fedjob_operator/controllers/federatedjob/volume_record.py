@@ -30,6 +30,7 @@ FIXED_FIELDS: Final = ("spec.workflow.type", "spec.model", "spec.server.aggregat
 _OF_EVERY_JOB: Final = ("attempt", "runtimeImage", "quorum", "compatibilityVersion", "initialModel", "runningTime")
 _OF_AN_ENDED_JOB: Final = (
     "startTime", "completionTime", "suspendedSeconds", "waitingSeconds", "failureValues", "progress", "metrics", "model",
+    "missingSites",
 )  # fmt: skip
 
 

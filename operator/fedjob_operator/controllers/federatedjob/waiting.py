@@ -1,6 +1,6 @@
 """Which pods a job has while it cannot train: it waits for people at its sites, or for room there.  PURE
 
-Pods hold GPUs and block drains, so a job gets none before enough sites have accepted it, and gives them up when it has
+Pods hold GPUs and block drains, so a job gets none before its sites have accepted it, and gives them up when it has
 to wait later. Its volume stays, and its server continues the open round from there.
 """
 
@@ -13,7 +13,7 @@ from typing import Any
 from ...resources.standing import Standing, describe_standing
 from ..common.conditions import FALSE, UNKNOWN, State
 from ..common.diff import soonest
-from . import turns
+from . import decisions, turns
 from .context import Context
 from .persisted import PersistedState
 from .sites import SiteView, select_training
@@ -28,6 +28,7 @@ class Wait:
     may_release: all sites get pods once the server is ready.
     pauses_deadlines: the job waits for others. can_train: nothing at the sites is known to block the rounds.
     turn: the condition SitesAvailable. again: seconds until time alone may change any of this.
+    admitted: the condition Admitted of a job that has given up its place in the queue of its namespace.
     """
 
     has_server: bool
@@ -37,10 +38,14 @@ class Wait:
     can_train: bool = False
     turn: State | None = None
     again: float | None = None
+    admitted: State | None = None
 
 
 def decide(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> Wait:
     """Return what a job that should run may keep."""
+    if hold := decisions.find_hold(context, memory, views):
+        return Wait(has_server=False, pauses_deadlines=True, again=hold.again, admitted=hold.admitted)
+
     job = describe_standing(context.seen.job, memory.quorum, _describe_sites(context, views))
     if job.reaches_quorum(lambda placement: placement.is_accepted):
         return _take_turns(context, memory, job)

@@ -32,3 +32,11 @@ CODE_BYTES: Final = Limit(
     "the number of jobs",
     "The job is rejected; larger code belongs in the image",
 )
+UNDECIDED_JOBS: Final = Limit(
+    _AUTHOR,
+    "Jobs of a namespace that wait for decisions without counting towards jobsAtOnce",
+    512,
+    "jobs",
+    "Each has an assignment at its sites; enough for the largest series with its baselines",
+    "Further ones count as running, so later jobs wait for their turn",
+)

@@ -682,6 +682,13 @@ class JobSpec(Part):
     failure_policy: FailurePolicy = Field(
         default_factory=FailurePolicy, description="Handling of failed processes and lost sites."
     )
+    start_when: Literal["AllDecided", "Quorum"] | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="When the job gets its pods. AllDecided: once every site has accepted, refused or denied it. "
+        "Quorum: once enough sites for a round have accepted it, so the result may lack the others. "
+        "Default: AllDecided; Quorum at a hub with an earlier compatibilityVersion.",
+    )
     start_deadline_seconds: int = Field(
         default=1800,
         ge=1,
@@ -936,11 +943,12 @@ class FederatedJob(Part):
         return self.model_copy(update={"spec": self.spec.model_copy(update={"model": model})})
 
     def untracked(self) -> "FederatedJob":
-        """Return the same job without trackers, study and resumeAfterAttempt, for its server.
+        """Return the same job without trackers, study, startWhen and resumeAfterAttempt, for its server.
 
-        They change no result, and earlier servers reject them.
+        The server needs none of them, and earlier servers reject them.
         """
-        spec = self.spec.model_copy(update={"tracking": None, "study": None, "resume_after_attempt": None})
+        unset = dict.fromkeys(("tracking", "study", "start_when", "resume_after_attempt"))
+        spec = self.spec.model_copy(update=unset)
         return self.model_copy(update={"spec": spec})
 
     def anonymous(self) -> "FederatedJob":

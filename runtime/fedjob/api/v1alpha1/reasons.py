@@ -273,6 +273,12 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Fix what the message names. If no node can mount the volumes of both jobs, download the model and use "
                 "spec.model.initial.path.",
             ),
+            "WaitingForDecisions": Reason(
+                "The sites in the message have not accepted, refused or denied the job yet. No deadline runs.",
+                "Ask these sites; one with no answer may be disconnected. To start as soon as a quorum has accepted, "
+                "submit the job again with `--set startWhen=Quorum`. The result may then lack the others.",
+            ),
+            "Queued": Reason("The job no longer waits for decisions, and returns to the queue of its namespace."),
             "WaitingForTurn": Reason(
                 "The namespace has reached the hub's limit of running jobs. The oldest waiting job is next.",
                 "Wait, suspend another job, or raise jobsAtOnce of the hub's chart.",
@@ -780,6 +786,21 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             "InvalidCheck": Reason(
                 "An expression is invalid. Jobs that its rule would otherwise match are refused.",
                 "Correct the expression that the message names; `fedjob policy check` tries it without a cluster.",
+            ),
+        },
+    ),
+    "WebhookReady": Condition(
+        "Approvers can be told about waiting jobs. Absent without spec.webhook.",
+        {
+            "Configured": Reason("The Secret has a valid URL, to which nothing has been sent yet."),
+            "Delivered": Reason("The webhook has accepted the latest message."),
+            "InvalidWebhook": Reason(
+                "The Secret is missing or has no https URL, or the hub does not allow its host.",
+                "Correct what the message names; the operator reads the Secret every 30 seconds.",
+            ),
+            "DeliveryFailed": Reason(
+                "The latest message has failed. It is retried while its jobs wait.",
+                "Correct what the message names, and list the waiting jobs with `fedjob approvals`.",
             ),
         },
     ),

@@ -255,6 +255,7 @@ class SiteSummary(Part):
         title="text",
         description="Running and total number of sites, such as 2/3, for kubectl get.",
     )
+    missing: Note | None = Field(default=None, description="The first names in status.missingSites, for kubectl get.")
 
 
 class ServerState(Part):
@@ -356,6 +357,10 @@ class JobStatus(Status):
     compatibility_version: Literal["0.1"] | None = Field(
         default=None, description="Earlier version of fedjob whose defaults and reasons the job keeps."
     )
+    start_when: Literal["AllDecided"] | None = Field(
+        default=None,
+        description="Set if the job waits for every site's decision. A job keeps its default once it starts.",
+    )
     start_time: Timestamp | None = Field(default=None, description="Time at which the job was first admitted.")
     running_time: Timestamp | None = Field(default=None, description="Time at which the first round started.")
     completion_time: Timestamp | None = Field(default=None, description="Time at which the job ended.")
@@ -379,7 +384,7 @@ class JobStatus(Status):
     )
     waiting_time: Timestamp | None = Field(
         default=None,
-        description="Time at which the job began to wait for sites that the quorum needs: for their administrators, "
+        description="Time at which the job began to wait for sites that it needs: for their administrators, "
         "their queues, or other jobs.",
     )
     waiting_seconds: Count | None = Field(
@@ -401,6 +406,12 @@ class JobStatus(Status):
     )
     model: FinalModel | None = Field(default=None, description="The final model, once the job is complete.")
     server: ServerState | None = Field(default=None, description="State of the job's server.")
+    missing_sites: tuple[DnsLabel, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=256,
+        description="Sites that the result of a complete job lacks, in some or all rounds. Unset if there are none.",
+    )
     site_summary: SiteSummary | None = Field(default=None, description="Number of sites by state.")
     sites: tuple[SiteState, ...] | None = Field(
         default=None, strict=False, max_length=256, description="State of each site of the job."

@@ -157,6 +157,7 @@ CURRENT = {
     "watch-namespaces": f"{TEAM},{SITE}", "jobs-at-once": "50", "compatibility-version": None, "server": "localhost/fedjob-server",
     "unrestricted": 0, "clusterWide": False,
 }  # fmt: skip
+OF_0_2 = {**CURRENT, "compatibility-version": "0.2"}
 
 
 def install(hub: Hub) -> tuple[str, ...]:
@@ -207,7 +208,7 @@ def hub(request: pytest.FixtureRequest, helm: Helm, tmp_path_factory: pytest.Tem
 
 
 def test_every_way_to_upgrade_keeps_namespaces_and_defaults(hub: Hub) -> None:
-    expected = OF_0_1 if hub.release == FIRST else CURRENT
+    expected = OF_0_1 if hub.release == FIRST else OF_0_2
     assert hub.previews == dict.fromkeys(hub.previews, expected)
     watched = [each for each in operator_arguments(hub.admin, HUB) if each.startswith("--watch-namespaces")]
     assert watched == ([] if hub.release == FIRST else [f"--watch-namespaces={TEAM},{SITE}"])
@@ -215,7 +216,11 @@ def test_every_way_to_upgrade_keeps_namespaces_and_defaults(hub: Hub) -> None:
 
 @pytest.mark.parametrize("how", ["--reuse-values", "--reset-then-reuse-values"])
 def test_a_second_upgrade_keeps_them_too(hub: Hub, how: str) -> None:
-    assert hub.preview(how) == (OF_0_1 if hub.release == FIRST else CURRENT)
+    assert hub.preview(how) == (OF_0_1 if hub.release == FIRST else OF_0_2)
+
+
+def test_an_upgraded_hub_can_adopt_the_current_defaults(hub: Hub) -> None:
+    assert hub.preview("--reuse-values", "--set", "compatibilityVersion=0.5")["compatibility-version"] is None
 
 
 def test_explicit_values_win(hub: Hub) -> None:
@@ -223,7 +228,7 @@ def test_explicit_values_win(hub: Hub) -> None:
     values["server"] = {"allowed": {"tolerations": [], "max": {}}}
     found = hub.preview("--reset-values", *hub.values("explicit.yaml", values))
     kept = {"compatibility-version": "0.1", "unrestricted": 4} if hub.release == FIRST else {}
-    assert found == {**CURRENT, "watch-namespaces": HUB, "jobs-at-once": None, **kept}
+    assert found == {**OF_0_2, "watch-namespaces": HUB, "jobs-at-once": None, **kept}
 
 
 def test_a_running_job_keeps_its_approval_pods_and_configuration(hub: Hub) -> None:

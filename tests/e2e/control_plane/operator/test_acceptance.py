@@ -88,7 +88,7 @@ def asking(
     """A job with a ready server, whose sites wait for an approval."""
     decide(admin, namespace, rules=[MANUAL])
     start_operator()
-    job = submit(workflow=ANY_SITE, failurePolicy=WAIT, sites=sites)
+    job = submit(workflow=ANY_SITE, startWhen="Quorum", failurePolicy=WAIT, sites=sites)
     released(kubelet, job)
     until("both sites to need an approval", lambda: all_say(admin, namespace, "NeedsApproval"))
     return job
@@ -107,7 +107,7 @@ def test_nothing_of_a_job_comes_to_a_site_that_does_not_take_it(
 ) -> None:  # fmt: skip
     decide(admin, namespace, **policy)
     start_operator()
-    job = submit(workflow=ANY_SITE, failurePolicy=WAIT, sites=sites)
+    job = submit(workflow=ANY_SITE, startWhen="Quorum", failurePolicy=WAIT, sites=sites)
     released(kubelet, job)
     until(f"both sites to report {reason}", lambda: all_say(admin, namespace, reason))
     assert at_the_sites(admin, namespace) == {}

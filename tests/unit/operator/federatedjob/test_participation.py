@@ -129,7 +129,7 @@ def test_degraded_is_true_while_a_site_is_absent(views: list[SiteView], over_sam
 def job(world: Any) -> Any:
     """Return a job with three sites, the last without a SitePolicy, and a running server without an open round."""
     world.add_site("c", namespace="hospital-c")
-    key = world.submit(sites=[{"name": "a"}, {"name": "b"}, {"name": "c"}])
+    key = world.submit(sites=[{"name": "a"}, {"name": "b"}, {"name": "c"}], startWhen="Quorum")
     for _ in range(2):
         world.settle()
         world.start_pods()

@@ -37,7 +37,7 @@ def revoke(world, place, reason="SiteNotApproved"):
 
 def training(world, place="local", **spec):
     admit(world, place)
-    key = world.submit(workflow=WORKFLOW, **spec)
+    key = world.submit(workflow=WORKFLOW, startWhen="Quorum", **spec)
     world.up(key)
     return key
 

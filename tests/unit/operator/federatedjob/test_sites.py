@@ -200,7 +200,7 @@ def remote(world: Any) -> None:
 def test_the_hub_runs_nothing_for_a_site_in_another_cluster(world: Any) -> None:
     """Its SiteJob is in the job's namespace, whose policy is not the site's."""
     remote(world)
-    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
+    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1}, startWhen="Quorum")
     world.up(key)
     world.allow_all()  # a change of the policy concerns the namespace's own SiteJobs
     world.settle()

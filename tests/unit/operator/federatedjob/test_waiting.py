@@ -95,7 +95,7 @@ def test_a_site_that_only_evaluates_neither_makes_nor_blocks_the_quorum(
     world: Any, undecided: str, expected: str, running: list[str]
 ) -> None:
     set_policy(world, undecided, approval="Manual")
-    key = world.submit(sites=[{"name": "a"}, {"name": "b", "evaluateOnly": True}])
+    key = world.submit(sites=[{"name": "a"}, {"name": "b", "evaluateOnly": True}], startWhen="Quorum")
     world.settle()
     if running:
         world.up(key)
@@ -115,7 +115,7 @@ def guarded_pods(world: Any) -> list[int]:
 )
 def test_no_script_starts_while_the_job_needs_a_site_that_has_not_approved_it(world, workflow, required, expected):
     set_policy(world, "b", approval="Manual")
-    world.submit(workflow=workflow, sites=[{"name": "a"}, {"name": "b", "required": required}])
+    world.submit(workflow=workflow, sites=[{"name": "a"}, {"name": "b", "required": required}], startWhen="Quorum")
     start(world)
     start(world)
     assert clients(world) == expected

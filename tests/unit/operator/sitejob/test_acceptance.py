@@ -72,7 +72,9 @@ def bring_up(world: Any, **spec: Any) -> Any:
     world.add_site("c", namespace="team-c")
     world.allow_all("team-c")
     workflow = {"type": "FedAvg", "rounds": 3, "quorum": 1}
-    key = world.submit(**{"sites": [{"name": name} for name in "abc"], "workflow": workflow, **spec})
+    key = world.submit(
+        **{"sites": [{"name": name} for name in "abc"], "workflow": workflow, **spec}, startWhen="Quorum"
+    )
     world.up(key)
     assert {raw["spec"]["suspend"] for raw in assignments(world)} == {False}
     return key

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ....resources.plan import Plan
-from ...common.conditions import FALSE, State
-from .. import acceptance, initial_model, persisted
+from ...common.conditions import State
+from .. import acceptance, decisions, initial_model, persisted
 from ..context import Context
 from ..initial_model import InitialStep
 from ..persisted import PersistedState
@@ -49,9 +49,7 @@ def must_wait_for_turn(context: Context, memory: PersistedState) -> bool:
 
 def wait_for_turn(context: Context, memory: PersistedState, accepted: State) -> Plan:
     """Return the plan while older jobs of the namespace go first."""
-    limit = context.settings.jobs_at_once
-    jobs_run = "1 job per namespace runs" if limit == 1 else f"{limit} jobs per namespace run"
-    admitted = State(FALSE, "WaitingForTurn", f"{jobs_run} at a time; older jobs go first")
+    admitted = decisions.describe_full_queue(context.settings.jobs_at_once)
     return context.report(memory, accepted, admitted=admitted)
 
 

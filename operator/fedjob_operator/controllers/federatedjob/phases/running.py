@@ -57,7 +57,8 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
         views = sites.without_pods(views)
 
     # End the job, or bring its objects up to date.
-    facts = replace(_collect_findings(context, memory, accepted, server, certificate, views), turn=wait.turn)
+    facts = _collect_findings(context, memory, accepted, server, certificate, views)
+    facts = replace(facts, turn=wait.turn, admitted=wait.admitted)
     if result := outcome.find(context, memory, server.step, views):
         return outcome.record(context, facts, result)
     obsolete_jobs = server_jobs.delete_obsolete(context, memory, server)

@@ -20,6 +20,7 @@ FOLLOW: Final = frozenset({
     Told("FederatedJob", "QuorumReached", "WaitingForSites"),
     Told("FederatedJob", "Complete", "Failed"),
     server("NoSiteYet"),
+    admitted("WaitingForDecisions"),
 })  # fmt: skip
 """Reasons that only refer to another condition, which has the cause. The cases of that condition show them too."""
 _FAR: Final = "it needs another cluster: tests/e2e/control_plane/operator/test_remote_sites.py"
@@ -43,6 +44,7 @@ NOT_HERE: Final = {
     Told("FederatedJob", "Accepted", "InitialJobNotFound"): _INITIAL,
     Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
     **{Told("FederatedJob", "SitesAvailable", reason): _TURNS for reason in JOB_CONDITIONS["SitesAvailable"].reasons},
+    admitted("Queued"): "it lasts one reconcile: tests/unit/operator/federatedjob/test_decisions.py",
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
