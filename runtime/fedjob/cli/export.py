@@ -123,6 +123,7 @@ def _downloaded(
 def _export(folder: Path, upload: Upload, output: Output, card: bytes | None, *, best: bool, no_card: bool) -> None:
     from ..results.export.card import is_card_of, render_card
     from ..results.export.source import MODEL_FILE, read_run
+    from ..telemetry import missing_sites
     from ..telemetry.records import BEST_FILE, to_json
 
     with bar("verifying") as tell:
@@ -137,6 +138,8 @@ def _export(folder: Path, upload: Upload, output: Output, card: bytes | None, *,
         card = render_card(run).encode()
     facts = bytes_text(lineage.model.size_bytes), plural(lineage.rounds, "round"), plural(len(lineage.sites), "site")
     say_error(f"exporting {folder}: {', '.join(facts)}")
+    if missing := run.find_missing_sites():
+        say_error(f"warning: {missing_sites.describe(missing, 'the model')}")
     reference = upload(folder / (BEST_FILE if best else MODEL_FILE), lineage, card)
     if output == "json":
         emit(json.dumps({"reference": reference, "lineage": to_json(lineage)}, indent=2) + "\n")

@@ -25,7 +25,8 @@ from ..results.report.layout import write
 from ..results.report.page import build
 from ..results.run_folder import is_run, latest
 from ..results.views.comparison_text import summary
-from ..telemetry.records import HISTORY_FILE
+from ..telemetry import missing_sites
+from ..telemetry.records import HISTORY_FILE, STATUS_FILE, read_history, read_status
 from .cluster.runner import from_cluster, refuse
 
 if TYPE_CHECKING:
@@ -182,7 +183,15 @@ def _build(folder: Path, output: Path | None, hidden_prefix: str = "") -> None:
     except OSError as e:
         fix = "name another file with -o" if output else "copy the folder to a place that you can write, or use -o"
         refuse(f"{output or folder}: cannot build the report: {e.strerror or e}; {fix}")
+    if page.suffix.lower() == ".csv":  # a page says so itself
+        _warn_of_missing_sites(folder)
     say(page)
+
+
+def _warn_of_missing_sites(folder: Path) -> None:
+    status = read_status(folder / STATUS_FILE)
+    if status and (missing := missing_sites.find_in_records(status, read_history(folder / HISTORY_FILE))):
+        say_error(f"warning: {missing_sites.describe(missing)}")
 
 
 def _refuse_if_near(name: str) -> None:

@@ -49,6 +49,7 @@ class JobStatus:
     state: such as "Pending", "Training", "Suspended", "Complete" or "Failed". has_ended: it is complete or has failed.
     metrics: the newest global metrics, rounded to six digits. sites: by name.
     problems: what blocks the job, or why it has failed. resource: the whole FederatedJob, as JSON.
+    missing_sites: those that the result of a complete job lacks, in some or all rounds.
     """
 
     name: str
@@ -61,6 +62,7 @@ class JobStatus:
     problems: tuple[str, ...]
     warnings: tuple[str, ...]
     resource: Mapping[str, Any] = field(repr=False, compare=False)
+    missing_sites: tuple[str, ...] = ()
 
 
 Event = Notice | Transfer | JobStatus

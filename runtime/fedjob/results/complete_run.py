@@ -57,6 +57,11 @@ class CompleteRun:
         return dict(read_outcome(self.folder).metric_sites)
 
     @property
+    def missing_sites(self) -> tuple[str, ...]:
+        """The job's sites that the result lacks, in some or all rounds."""
+        return tuple(site.name for site in read_outcome(self.folder).missing_sites)
+
+    @property
     def external(self) -> list[dict[str, Any]]:
         """The external validation: an entry for each site with `evaluateOnly`, and each of the models "final" and "best".
 

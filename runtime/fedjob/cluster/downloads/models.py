@@ -13,6 +13,7 @@ from ...errors import StateError
 from ...results.export.source import best_of
 from ...results.report.page import build
 from ...results.report.summary import read_outcome
+from ...telemetry import missing_sites
 from ...telemetry.records import (
     BEST_FILE,
     STATUS_FILE,
@@ -57,7 +58,14 @@ async def download_model(
         if _may_have_tables(job):
             await _write_tables(volume, target.with_name(f"{target.stem}-tables.csv"))
     write_other_formats(target)
+    warn_of_missing_sites(job)
     return target
+
+
+def warn_of_missing_sites(job: Raw) -> None:
+    """Report the sites that a job's result lacks, if any."""
+    if missing := missing_sites.find_in_resource(job.get("status") or {}):
+        notify(f"warning: {missing_sites.describe(missing)}; for the cause, run: {call('status', job)}")
 
 
 def check_published(job: Raw) -> None:

@@ -33,7 +33,7 @@ from ..sites.output_files import SOURCE_FILE
 from ..volumes.download import fetch, part_of
 from ..volumes.pod_files import Volume
 from . import list_models
-from .models import check_complete, check_published, choose_model, fetch_model, has_model
+from .models import check_complete, check_published, choose_model, fetch_model, has_model, warn_of_missing_sites
 from .records import fetch_record, fetch_records
 
 _FILE_SUFFIXES = (".csv", ".html", ".json", ".safetensors")
@@ -58,6 +58,7 @@ async def download_results(cluster: Connection, job: Raw, output: Path | None, i
         await asyncio.to_thread(write_reports, folder)
     except (StateError, ValueError) as e:  # a file that is damaged, or of a newer release
         raise ClusterError(str(e)) from e
+    warn_of_missing_sites(job)
     return folder
 
 

@@ -9,7 +9,8 @@ from typing import Any, Final
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
 from ...base.text.formatting import warning_text
 from ...base.text.sanitize import one_line
-from ...telemetry import contribution, privacy
+from ...telemetry import contribution, missing_sites, privacy
+from ...telemetry.missing_sites import MissingSite
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
 from ...trust.approvals.study import Description, describe_study
 from .repetition import Shown
@@ -20,7 +21,7 @@ _BAD_WHEN_TRUE: Final = frozenset({"Degraded", "Failed"})
 # Not a problem in itself: a stage that is still to come, or a consequence of another condition.
 _QUIET: Final = frozenset({
     "NotAccepted", "NotStarted", "NotFinished", "Waiting", "Finished", "Issuing", "Pending", "AllSites",
-    "Complete", "Failed", "CopyingModel", "Resuming",
+    "Complete", "Failed", "CopyingModel", "Resuming", "Queued",
 })  # fmt: skip
 
 
@@ -74,7 +75,7 @@ class Score:
 
 @dataclass(frozen=True)
 class Headline:
-    """A job in a list. site_summary: such as 2/3, "" if unknown."""
+    """A job in a list. site_summary: such as 2/3, "" if unknown. missing_sites: of a complete job."""
 
     name: str
     namespace: str
@@ -86,6 +87,12 @@ class Headline:
     site_summary: str
     metrics: tuple[Score, ...]
     course: tuple[str, ...]
+    missing_sites: tuple[MissingSite, ...]
+
+    @property
+    def shortfall(self) -> str:
+        """A sentence on the sites that the result lacks, "" if there are none."""
+        return f"{missing_sites.describe(self.missing_sites, 'The result')}." if self.missing_sites else ""
 
 
 @dataclass(frozen=True)
@@ -127,6 +134,7 @@ def summarize(job: Raw) -> Headline:
         course=tuple(
             contribution.course(progress.get("leader", ""), progress.get("term", 0), progress.get("order", ()))
         ),
+        missing_sites=tuple(missing_sites.find_in_resource(status)) if status.get("state") == "Complete" else (),
     )
 
 
@@ -180,7 +188,8 @@ def obstacles(job: Raw) -> list[Obstacle]:
             continue
         if reason == "WaitingForSites" and not _ready(job):
             continue  # sites cannot connect before the server is ready
-        if reason == "NoSiteYet" and _waits_for_its_turn(job):
+        is_held = any(obstacle.reason in ("WaitingForDecisions", "WaitingForTurn") for obstacle in found)
+        if reason == "NoSiteYet" and (is_held or _waits_for_its_turn(job)):
             continue
         todo = remedy(kind, reason, ended=_has_ended(job))
         found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), todo))

@@ -22,7 +22,7 @@ _STYLES: Final[Mapping[str, str]] = {
     "Complete": "green", "Training": "cyan", "Starting": "cyan", "Running": "cyan", "Finished": "green",
     "Answered": "green", "Accepted": "green", "Suspended": "yellow", "Suspending": "yellow", "Pending": "yellow", "Restarting": "yellow",
     "Waiting": "dim", "WaitingForUpload": "yellow", "WaitingForJob": "yellow", "CopyingModel": "cyan",
-    "Resuming": "yellow", "WaitingForSite": "yellow", "Removed": "dim",
+    "Resuming": "yellow", "WaitingForSite": "yellow", "Removed": "dim", "WaitingForDecisions": "yellow", "Queued": "cyan",
 }  # fmt: skip
 _METRICS = 4
 
@@ -49,6 +49,8 @@ def lines(before: Raw | None, now: Raw) -> list[str]:
     told += [f"site {site.name} {_standing(site)}" for site in new.sites if standings.get(site.name) != _standing(site)]
     known = {obstacle.text for obstacle in old.obstacles}
     told += [obstacle.text for obstacle in new.obstacles if obstacle.text not in known]
+    if new.shortfall and not old.shortfall:
+        told.append(new.shortfall)
     return told + [text for key, text in new.warnings.items() if key not in old.warnings]
 
 
@@ -66,6 +68,8 @@ def render(job: Raw) -> RenderableType:
     parts: list[RenderableType] = [_headline(view)]
     if view.study:
         parts.append(Text(one_line(view.study.title)))
+    if view.shortfall:
+        parts.append(Text(view.shortfall, style="bold yellow"))
     parts.append(_round_bar(view))
     if facts := _facts(view):
         parts.append(facts)

@@ -33,6 +33,7 @@ def read_status(job: Raw) -> JobStatus:
         problems=tuple(obstacle.text for obstacle in obstacles(job)),
         warnings=tuple(view.warnings.values()),
         resource=job,
+        missing_sites=tuple(site.name for site in view.missing_sites),
     )
 
 

@@ -14,6 +14,7 @@ import yaml
 from ...api import JobSpec
 from ...base.text.formatting import metric_text, plural
 from ...base.text.sanitize import one_line
+from ...telemetry import missing_sites
 from ...telemetry.coverage import describe_interval, metric_sites
 from ...telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
 from .lineage import Lineage
@@ -55,6 +56,12 @@ class Run:
     is_best: bool
     has_privacy_history: bool
 
+    def find_missing_sites(self) -> list[missing_sites.MissingSite]:
+        """Return the training sites that the rounds up to this model lack."""
+        rounds = [record for record in self.history if record.round < self.lineage.rounds]
+        missing = missing_sites.find_in_records(self.status, rounds)
+        return [site for site in missing if site.asked]
+
 
 def render_card(run: Run) -> str:
     """Return the text of a model's card."""
@@ -67,6 +74,7 @@ def render_card(run: Run) -> str:
         *_describe_study(run.spec),
         *_describe_lineage(run),
         *_describe_sites(run.lineage),
+        *_describe_missing_sites(run),
         *_describe_evaluation(run),
         *_describe_protections(run),
     ]
@@ -129,6 +137,14 @@ def _describe_sites(lineage: Lineage) -> Iterator[str]:
     ]
     yield "## Sites"
     yield _render_table(("Site", "Rounds", "Data", "Data version"), rows) if rows else "No site has trained this model."
+
+
+def _describe_missing_sites(run: Run) -> Iterator[str]:
+    """Count the missing sites. A card is published, and must not name a site that has declined the study."""
+    if missing := run.find_missing_sites():
+        extent = "some or all rounds" if any(site.answered for site in missing) else "all rounds"
+        sites = plural(len(run.spec.training_sites), "training site")
+        yield f"**This model lacks {len(missing)} of the job's {sites} in {extent}.**"
 
 
 def _describe_evaluation(run: Run) -> Iterator[str]:

@@ -16,6 +16,7 @@ from fedjob.results.report.compared_run import ComparedRun
 from fedjob.results.report.differences import Difference, differences
 from fedjob.results.report.scripts import ChangedFile, changed_files
 from fedjob.results.report.series import Point
+from fedjob.telemetry import missing_sites
 from fedjob.telemetry.privacy import rounded_up
 
 _SETTINGS = 3  # with more differences, none explains a curve by itself
@@ -165,7 +166,7 @@ class Comparison:
 
     def cautions(self) -> list[str]:
         """Return a sentence for each reason why the runs' values may not be alike."""
-        found = [*self._unfinished(), *self._unlike_models(), *self._unlike_data()]
+        found = [*self._unfinished(), *self._lacking_sites(), *self._unlike_models(), *self._unlike_data()]
         if self.averaged_fields:
             found += grouping.describe_doubts(self.groups)
         return [*found, *gain.describe_doubts(self.gains, self.groups)]
@@ -190,6 +191,11 @@ class Comparison:
         for state, own in self._groups(lambda run: run.outcome.status.state).items():
             if state != "Complete":
                 yield f"{state}, so the values are not final: {names_text(own)}."
+
+    def _lacking_sites(self) -> Iterator[str]:
+        groups = self._groups(lambda run: missing_sites.describe(run.outcome.missing_sites, "The result") or None)
+        for shortfall, own in groups.items():
+            yield f"{shortfall}: {names_text(own)}."
 
     def _unlike_models(self) -> Iterator[str]:
         models = self._groups(lambda run: run.last.model if run.last else None)

@@ -20,7 +20,7 @@ from fedjob.results.report.tables import cells
 from fedjob.results.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.results.report.value_plots import logged_charts, score_charts
 from fedjob.results.report.workflow_plots import workflow_charts
-from fedjob.telemetry import privacy
+from fedjob.telemetry import missing_sites, privacy
 from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
@@ -86,6 +86,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         rounds=[_round_row(record) for record in outcome.records],
         sites=outcome.by_attention if many else outcome.sites,
         ending=_describe_ending(outcome.status),
+        shortfall=missing_sites.describe(outcome.missing_sites, "The result"),
         attention=outcome.attention if many else "",
         absences=_describe_absences(outcome) if not many else "",
         metrics=outcome.metric_names[: REPORT_NAMES.value],

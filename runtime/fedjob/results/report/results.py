@@ -46,6 +46,7 @@ class Results:
     best: BestModel | None = None
     privacy: PrivacyStatus | None = None
     external: tuple[ExternalScore, ...] = ()
+    missing_sites: tuple[str, ...] = ()
 
 
 def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
@@ -71,4 +72,5 @@ def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
         best=status.best,
         privacy=status.privacy,
         external=status.external,
+        missing_sites=tuple(site.name for site in outcome.missing_sites),
     )

@@ -9,8 +9,9 @@ from pathlib import Path
 
 from fedjob.base.text.formatting import names_text, round_text
 from fedjob.results.report import external
-from fedjob.telemetry import coverage
+from fedjob.telemetry import coverage, missing_sites
 from fedjob.telemetry.contribution import has_example_counts, summed
+from fedjob.telemetry.missing_sites import MissingSite
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     METRICS_FILE,
@@ -204,6 +205,11 @@ class Outcome:
         if len(everyone) < self.job_sites(record):  # some had no task
             everyone = _distinct([*everyone, *(site.name for site in self.sites if not site.removed)])
         return coverage.pooled_notes(record, everyone) + coverage.metric_notes(record, everyone)
+
+    @property
+    def missing_sites(self) -> list[MissingSite]:
+        """The sites that the result lacks, in some or all rounds."""
+        return missing_sites.find_in_records(self.status, self.records)
 
     def job_sites(self, record: RoundRecord) -> int:
         """Return the number of sites that the job had in a round."""
