@@ -30,6 +30,9 @@ tests:
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="rests", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="new", type="Accepted", status="False", reason="SiteNotApproved"}', values: 1x5 0x54}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="queued", type="Admitted", status="False", reason="WaitingForTurn"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="queued", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="queued", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
+      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="asks", type="Admitted", status="False", reason="WaitingForDecisions"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="in-line", type="SitesAvailable", status="False", reason="WaitingForSite"}', values: 1x60}

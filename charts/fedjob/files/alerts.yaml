@@ -111,7 +111,7 @@ groups:
       - alert: FedjobJobRefused
         expr: |
           max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Admitted", status="False",
-            reason!~"NotAccepted|WaitingForTurn|Suspended|Suspending|Resuming|Finished"}) == 1
+            reason!~"NotAccepted|WaitingForDecisions|Queued|WaitingForTurn|Suspended|Suspending|Resuming|Finished"}) == 1
         for: 10m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
@@ -155,6 +155,7 @@ groups:
           max by (job_namespace, federated_job) (fedjob_job_condition{type="QuorumReached", reason="WaitingForSites"}) == 1
             and on (job_namespace, federated_job) fedjob_job_condition{type="ServerReady", reason=~"Ready|NoSiteYet"} == 1
             unless on (job_namespace, federated_job) fedjob_job_condition{type="SitesAvailable", status="False"} == 1
+            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason="WaitingForTurn"} == 1
         for: 15m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
