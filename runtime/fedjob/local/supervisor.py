@@ -48,6 +48,7 @@ _LEAVING_SECONDS = 0.5  # for the server to notice by itself that a script has e
 _ROOM_SECONDS = 2.0  # between two checks of the disk
 _OVERTIME_SECONDS = 120.0  # after the job's deadlines, before a server counts as hung
 _OUTSIDE = re.compile(r"can't open file|FileNotFoundError.*\.\./")  # Python misses the script, or a file further up
+_OWN_RECORDS = ('{"audit":', '{"line":')  # which the client in a container logs, also after a traceback
 _OWN_FOLDERS = (
     "each site runs in its own copy of the job file's folder; use an absolute path, or run the job with --in-place"
 )
@@ -529,6 +530,7 @@ def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
     copy = task_directory.locate(process.directory) if run.per_task and not run.in_place else process.directory
     if run.containers is not None:
         copy = Path(CODE_COPY + CODE_FOLDER)
+        text = "\n".join(line for line in text.splitlines() if not line.startswith(_OWN_RECORDS))
     return text.replace(f'File "{copy}/', f'File "{originals}') + hint
 
 

@@ -109,7 +109,7 @@ def _new_project(machine):
 
 @with_podman
 def test_the_image_has_the_packages_that_submit_assumes(machine):
-    packages = ", ".join(default_image.PACKAGES)
+    packages = ", ".join(sorted(default_image.PACKAGES, reverse=True))  # setuptools fails after pip
     machine.write_job(f"import sys, {packages}\nassert sys.version_info[:2] == {default_image.PYTHON}\n{SCRIPT}")
     assert "warning" not in machine.run()
 
@@ -151,7 +151,7 @@ def test_a_wrong_column_is_found(machine):
 def test_a_complete_job_does_not_hide_a_failed_script(machine):
     machine.write_job(f"{SCRIPT}(data / 'cache').touch()\n")
     said = machine.run(code=1)
-    assert "a script can write only to" in said
+    assert "'/data/cache'\nfedjob: at a site, a script can write only to" in said
     assert "rehearsal failed: the job has completed, but the script has failed at a" in said
 
 

@@ -104,6 +104,8 @@ def test_validate_expects_an_image_only_for_requirements_that_need_one(check):
     script = {"train.py": "import sklearn"}
     assert "imports sklearn" in check("validate", script | {"requirements.txt": "\ufeff# ours\r\nTorch>=2\r\n"})[1]
     assert check("validate", script | {"requirements.txt": "torch\nscikit-learn\n"}) == (0, "")
+    assert check("manifest", {"train.py": "", "requirements.txt": "torch>=2.6  # CPU"}) == (0, "")
+    assert "are not installed" in check("manifest", {"requirements.txt": "numpy>=1,<2"})[1]
 
 
 @pytest.mark.integration

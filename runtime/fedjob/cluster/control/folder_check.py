@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from ...api import FederatedJob
-from ...jobfile import default_image
 from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import walk
 from .manifest import list_requirement_files
@@ -20,7 +18,7 @@ def check_folder(job: FederatedJob, path: Path) -> list[Finding]:
     files = job.spec.trainer.files or dict(_read_python_files(folder))
     trainer = job.spec.trainer.model_copy(update={"files": files})
     findings = check_files(job.spec.model_copy(update={"trainer": trainer}))
-    will_have_image = any(_adds_packages(folder / name) for name in list_requirement_files(folder))
+    will_have_image = bool(list_requirement_files(folder))
     kept = []
     for finding in findings:
         is_resolved_by_image = finding.subject == "Package" and will_have_image
@@ -29,16 +27,6 @@ def check_folder(job: FederatedJob, path: Path) -> list[Finding]:
             # `submit --files` may still add a missing file.
             kept.append(replace(finding, is_fatal=finding.is_fatal and finding.subject == "Syntax"))
     return kept
-
-
-def _adds_packages(requirements: Path) -> bool:
-    """Return whether a file may list a package that the default image lacks, and so bring any other with it."""
-    try:
-        text = requirements.read_text(encoding="utf-8-sig", errors="replace")
-    except OSError:
-        return True
-    names = re.findall(r"^[ \t]*([^#\s<>=~!;]+)", text, re.MULTILINE)
-    return not {name.lower() for name in names} <= default_image.PACKAGES
 
 
 def _read_python_files(folder: Path) -> Iterator[tuple[str, str]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ import yaml
 from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
-from ...jobfile import Override, load, synthetic_data, validate
+from ...jobfile import Override, default_image, load, synthetic_data, validate
 from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
@@ -174,11 +175,17 @@ def _is_omitted(source: Source, folder: Path, name: str) -> bool:
 
 
 def _lists_packages(path: Path) -> bool:
-    """Whether a file exists and may list packages. Many a pyproject.toml only configures tools."""
+    """Whether a file may list packages that the default image lacks. Many a pyproject.toml only configures tools."""
     try:
-        return path.is_file() and (path.suffix != ".toml" or b"dependencies" in path.read_bytes())
+        text = path.read_text(encoding="utf-8-sig", errors="replace") if path.is_file() else ""
     except OSError:
         return True
+    if path.suffix == ".toml":
+        return "dependencies" in text
+    lines = (line.partition("#")[0].strip().lower() for line in text.splitlines())
+    # A pin or an upper bound stays in the name, as the image may have another version.
+    names = {re.sub(r" ?>= ?[0-9.]+$", "", line) for line in lines if line}
+    return not names <= default_image.PACKAGES
 
 
 def _image_build(path: Path) -> str:
