@@ -28,8 +28,7 @@ hub:
   # Namespaces whose jobs may use the site.
   allowedNamespaces: []
 
-# Spec of the SitePolicy: what may run at this site. Without rules, nothing runs. To announce waiting jobs in Slack or
-# Mattermost, add `webhook: {secret: NAME}`.
+# Spec of the SitePolicy: what may run at this site. Without rules, nothing runs.
 policy:
   # Stop all clients at once and accept no further jobs.
   suspend: false
@@ -60,6 +59,8 @@ policy:
   budgets: []
   # Entries of `data` to publish to the teams that may use them: name, description, schema (a Table Schema as JSON text).
   catalog: []
+  # Slack or Mattermost webhook that announces waiting jobs: secret (a Secret with the key url), consoleUrl, direct.
+  webhook: {}
   # Rules, tried in order; `kubectl explain sitepolicy.spec.rules` describes their fields.
   rules: []
 

@@ -16,6 +16,8 @@ def computed_patterns(source: str) -> list[str]:
     """What `source` does that may backtrack over text from outside: a regular expression that is no constant, fnmatch, PurePath.match."""
     found = []
     for node in nodes(source):
+        if isinstance(node, ast.ImportFrom) and ast.unparse(node) == "from re import _parser":  # it matches nothing
+            continue
         if isinstance(node, ast.ImportFrom) and node.module in {"re", *_BACKTRACKS}:
             found.append(f"line {node.lineno}: from {node.module} import")
         if isinstance(node, ast.Import):

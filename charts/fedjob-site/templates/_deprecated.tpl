@@ -23,7 +23,7 @@ also erased a stored `floor`, and Helm 3 sends no field that is unchanged in the
 {{- $_ := set $policy "webhook" (merge (dict) $policy.webhook (dict "consoleUrl" .Values.console.url)) }}
 {{- end }}
 {{- /* Server-side apply turns an object that loses its last field into null, which the API server rejects. */}}
-{{- range list "limits" "pods" "peers" "metrics" "audit" "outputs" "issuers" "budgets" "catalog" }}
+{{- range list "limits" "pods" "peers" "metrics" "audit" "outputs" "issuers" "budgets" "catalog" "webhook" }}
 {{- if not (get $policy .) }}{{ $_ := unset $policy . }}{{ end }}
 {{- end }}
 {{- with .Values.policy.floor }}

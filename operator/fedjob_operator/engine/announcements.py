@@ -64,7 +64,7 @@ class Outbox:
         is_gathered = now >= min(max(times) + _QUIET_SECONDS, min(times) + _GATHER_SECONDS)
         return new if is_gathered and self._rate.take() else []
 
-    def confirm(self, jobs: Iterable[WaitingJob]) -> None:
+    def note_delivery(self, jobs: Iterable[WaitingJob]) -> None:
         """Note that a message has been delivered."""
         self.announced |= {job.request for job in jobs}
         self.end_back_off()
@@ -143,6 +143,8 @@ class Announcements:
         try:
             webhook = Webhook.model_validate(raw["spec"]["webhook"], by_name=False)
         except (KeyError, ValueError):  # none, or one of a later version
+            webhook = Webhook()
+        if webhook.secret is None:
             self._sites.pop(namespace, None)
             return
         outbox = Outbox((raw.get("status") or {}).get("announced") or ())
@@ -180,7 +182,7 @@ class Announcements:
             site.outbox.back_off()
             site.report(State(FALSE, "DeliveryFailed", str(e)))
         else:
-            site.outbox.confirm(jobs)
+            site.outbox.note_delivery(jobs)
             site.report(State(TRUE, "Delivered"))
 
     async def _read_secret(self, site: _Site) -> None:

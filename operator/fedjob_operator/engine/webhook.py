@@ -42,6 +42,7 @@ class Target:
 
 async def find_target(cluster: Cluster, settings: Settings, namespace: str, webhook: Webhook) -> Target:
     """Return the target in a webhook's Secret. Raises WebhookError and ApiError."""
+    assert webhook.secret is not None
     if (folder := settings.secret_folders.get(webhook.secret)) is not None:
         content = await asyncio.to_thread(_read_folder, folder)
     else:

@@ -16,7 +16,7 @@ from .cache import POLICY_NAME, Store
 
 @dataclass
 class Publications:
-    """The publication of each policy, made anew after a change, and every minute because rules expire."""
+    """The publication of each policy, rebuilt after a change, and every minute because rules expire."""
 
     store: Store
     _known: dict[str, tuple[object, str]] = field(default_factory=dict)  # by namespace: its sources, and the text

@@ -26,7 +26,7 @@ def as_chart_values(values: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(gpu_type := values.get("gpuType"), str):
         policy = _with_default(policy, "pods", "gpuTypes", [{"name": gpu_type, "nodeLabels": GPU_NODE_LABELS}])
     console_url = values["console"].get("url") if isinstance(values.get("console"), dict) else None
-    if console_url and isinstance(policy, dict) and "webhook" in policy:
+    if console_url and isinstance(policy, dict) and policy.get("webhook"):
         policy = _with_default(policy, "webhook", "consoleUrl", console_url)
     data = values.get("data", [])
     return {**values, "policy": policy, "data": list(map(_with_claim, data)) if isinstance(data, list) else data}

@@ -363,9 +363,10 @@ class CatalogEntry(Part):
 class Webhook(Part):
     """An incoming webhook of Slack or Mattermost."""
 
-    secret: DnsName = Field(
+    secret: DnsName | None = Field(
+        default=None,
         description="Secret in the policy's namespace, with the https URL under the key url, and optionally the "
-        "server's CA under ca.crt."
+        "server's CA under ca.crt. Default: no messages are sent.",
     )
     console_url: str | None = Field(
         default=None,

@@ -34,6 +34,8 @@ def settings(policy: PolicySpec) -> Iterator[str]:
                 yield f"rules[{at}].data: no entry of data is named {name}; correct the name, or add the entry"
         if why := _why_bypassed(policy, at):
             yield f"rules[{at}]: {why}"
+    if policy.webhook is not None and policy.webhook.model_fields_set and policy.webhook.secret is None:
+        yield "webhook: no message is sent; name the Secret with the URL in webhook.secret"
     yield from list_unpublished(policy)
 
 

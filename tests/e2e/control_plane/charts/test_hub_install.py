@@ -103,7 +103,7 @@ def test_uninstall_leaves_definitions_and_jobs_and_a_second_install_finds_them(
     admin.create(names.FEDERATED_JOB, release, "digits", spec=JOB)
     installer.run("uninstall", "fedjob", "-n", release)
     assert admin.get(names.FEDERATED_JOB, release, "digits")
-    assert len([c for c in admin.call("GET", DEFINITIONS)["items"] if c["spec"]["group"] == names.GROUP]) == 5
+    assert len([c for c in admin.call("GET", DEFINITIONS)["items"] if c["spec"]["group"] == names.GROUP]) == 6
     roles = admin.call("GET", f"/apis/rbac.authorization.k8s.io/v1/namespaces/{release}/roles")["items"]
     assert not roles
     installer.run("install", "fedjob", CHART, "-n", release, "--set", f"rbac.namespaces={{{release}}}")

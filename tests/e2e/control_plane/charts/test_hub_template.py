@@ -410,7 +410,7 @@ def test_a_package_holds_what_the_links_lead_to(helm: Helm, tmp_path: Path) -> N
     [archive] = tmp_path.glob("*.tgz")
     rendered = yaml.safe_load_all(helm.run("template", "fedjob", str(archive)))
     kinds = [found["kind"] for found in rendered if found]
-    assert kinds.count("CustomResourceDefinition") == 5
+    assert kinds.count("CustomResourceDefinition") == 6
     assert kinds.count("ValidatingAdmissionPolicy") == 5
     assert "ClusterRole" in kinds
 

@@ -64,6 +64,8 @@ POLICY = {
         {"name": "mkdata", "claim": "mkotherclaim", "budget": "mkbudget"},
     ],
     "budgets": [{"name": "mkbudget", "epsilon": 8}],
+    "catalog": [{"name": "mkdata", "description": "mkdescription", "schema": "mkschema"}],
+    "webhook": {"secret": "mkchat", "consoleUrl": "https://mkconsole.example"},
     "caBundle": {"configMap": "mkbundle", "key": "mkbundlekey"},
     "issuers": [{"name": "mkissuer", "issuer": "mkiss", "audience": "mkaud", "jwks": "mkjwks", "usernameClaim": "mku"}],
     "rules": [*FOR_OTHERS, RULE],
@@ -97,6 +99,7 @@ def test_the_policy_has_a_marker_in_every_text_that_can_hold_one() -> None:
         "suspend", "floor", "exchange", "maxRounds", "maxNorm", "lastWords", "minSites", "peerEncryption", "effect",
         "tolerationSeconds", "readOnly", "supplementalGroups", "runAsUser", "runAsGroup", "fsGroup",
         "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv", "studyApproval",
+        "publish", "direct",
     }  # fmt: skip
     assert fields - without_text - set(re.findall(r'"(\w+)":', json.dumps(POLICY))) == set()
 

@@ -53,7 +53,7 @@ def simulate(seconds, jobs_at, announced=(), *, fails=False):
     for now in range(seconds):
         if due := outbox.take_due(jobs_at(now)):
             sent[now] = len(due)
-            outbox.back_off() if fails else outbox.confirm(due)
+            outbox.back_off() if fails else outbox.note_delivery(due)
     return sent
 
 
