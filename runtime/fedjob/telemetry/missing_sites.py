@@ -44,22 +44,31 @@ def find_in_records(status: Status, history: Sequence[RoundRecord]) -> list[Miss
     rounds = participation.of(history)
     if not rounds:  # the job only evaluates
         found |= {each.site: MissingSite(each.site) for record in history for each in record.missing}
+    is_asynchronous = any(record.details.staleness for record in history)  # there, an absent site gets no task
     for site in status.training_sites:
         part = rounds.get(site.name)
-        if part and _lacks_rounds(part.asked, part.answered, part.cause.reason if part.cause else ""):
+        if part is None and is_asynchronous:
+            found[site.name] = MissingSite(site.name)
+        elif part and _lacks_rounds(part.asked, part.answered, part.cause.reason if part.cause else ""):
             found[site.name] = MissingSite(site.name, part.asked, part.answered)
     return [found[name] for name in sorted(found)]
 
 
-def find_in_resource(status: Mapping[str, Any]) -> list[MissingSite]:
-    """Return the sites that a job lacks, by name. status: of a FederatedJob."""
+def find_in_resource(job: Mapping[str, Any]) -> list[MissingSite]:
+    """Return the sites that a FederatedJob lacks, by name."""
+    status = job.get("status") or {}
+    entries = sorted(status.get("sites") or (), key=lambda entry: entry["name"])
+    training = {site["name"] for site in job["spec"].get("sites") or () if not site.get("evaluateOnly")}
+    is_asynchronous = any("staleness" in entry for entry in entries)
     lacks_scores = any(each["reason"] == "EvaluationIncomplete" for each in status.get("conditions") or ())
     recorded = status.get("missingSites") or ()  # a restored job has nothing else
     found = []
-    for entry in sorted(status.get("sites") or (), key=lambda entry: entry["name"]):
+    for entry in entries:
         site = MissingSite(entry["name"], entry.get("asked") or 0, entry.get("answered") or 0)
         if site.asked:
             is_missing = _lacks_rounds(site.asked, site.answered, entry.get("missedReason") or "")
+        elif is_asynchronous and site.name in training:
+            is_missing = True
         else:  # the site only evaluates, or the server's reports have not arrived
             never_ran = entry.get("state") in ("Refused", "Stopped")
             is_missing = site.name in recorded or ("absentSince" in entry and (lacks_scores or never_ran))

@@ -226,7 +226,7 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
         pytest.param(
             change("spec/quota", {}),
             "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
-            "startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
+            "startWhen, startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
             "cleanPodPolicy, scheduling, privacy, tracking, submitter, study",
             id="an unknown field is rejected",
         ),
@@ -258,6 +258,7 @@ def test_fields_without_effect_in_a_local_run_are_listed() -> None:
         "spec.trainer.nodes",
         "spec.trainer.sharedMemory",
         "spec.failurePolicy.rules[1].onReasons",
+        "spec.startWhen",
         "spec.suspend",
         "spec.resumeAfterAttempt",
         "spec.ttlSecondsAfterFinished",

@@ -3,7 +3,7 @@
 import pytest
 
 from fedjob.telemetry import missing_sites, participation
-from fedjob.telemetry.records import JobRef, Missing, RoundRecord, SiteStatus, Status
+from fedjob.telemetry.records import Details, JobRef, Missing, RoundRecord, SiteStatus, Status
 
 
 def record_round(number, outcome):
@@ -34,4 +34,17 @@ def test_a_result_lacks_a_site_that_was_away_but_not_an_occasional_straggler(rou
         for name, part in participation.of(history).items()
     ]
     assert missing_sites.describe(missing_sites.find_in_records(status, history)) == expected
-    assert missing_sites.describe(missing_sites.find_in_resource({"sites": entries})) == expected
+    assert (
+        missing_sites.describe(missing_sites.find_in_resource({"spec": {}, "status": {"sites": entries}})) == expected
+    )
+
+
+def test_an_asynchronous_job_lacks_a_training_site_that_had_no_task():
+    history = [RoundRecord(round=0, kind="Train", contributors=("a",), details=Details(staleness={"a": 0}))]
+    status = Status(JobRef("job"), sites=(SiteStatus("a"), SiteStatus("b"), SiteStatus("c", evaluate_only=True)))
+    job = {
+        "spec": {"sites": [{"name": "a"}, {"name": "b"}, {"name": "c", "evaluateOnly": True}]},
+        "status": {"sites": [{"name": "a", "asked": 1, "answered": 1, "staleness": 0}, {"name": "b"}, {"name": "c"}]},
+    }
+    assert missing_sites.find_in_records(status, history) == [missing_sites.MissingSite("b")]
+    assert missing_sites.find_in_resource(job) == [missing_sites.MissingSite("b")]

@@ -102,7 +102,8 @@ def _describe_missing_sites(facts: StatusInput, status: Raw) -> dict[str, Any]:
         return {}
     reported = _sites_by_name(facts)
     entries = [{**reported.get(entry["name"], {}), **entry} for entry in status["sites"] or ()]
-    missing = [site.name for site in missing_sites.find_in_resource({**_before(facts), **status, "sites": entries})]
+    job = {**facts.seen.job, "status": {**_before(facts), **status, "sites": entries}}
+    missing = [site.name for site in missing_sites.find_in_resource(job)]
     if not missing:
         return {}
     summary = {**(status["siteSummary"] or {}), "missing": names_text(missing, 2)}

@@ -64,7 +64,7 @@ async def download_model(
 
 def warn_of_missing_sites(job: Raw) -> None:
     """Report the sites that a job's result lacks, if any."""
-    if missing := missing_sites.find_in_resource(job.get("status") or {}):
+    if missing := missing_sites.find_in_resource(job):
         notify(f"warning: {missing_sites.describe(missing)}; for the cause, run: {call('status', job)}")
 
 

@@ -134,7 +134,7 @@ def summarize(job: Raw) -> Headline:
         course=tuple(
             contribution.course(progress.get("leader", ""), progress.get("term", 0), progress.get("order", ()))
         ),
-        missing_sites=tuple(missing_sites.find_in_resource(status)) if status.get("state") == "Complete" else (),
+        missing_sites=tuple(missing_sites.find_in_resource(job)) if status.get("state") == "Complete" else (),
     )
 
 

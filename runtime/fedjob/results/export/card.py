@@ -60,7 +60,7 @@ class Run:
         """Return the training sites that the rounds up to this model lack."""
         rounds = [record for record in self.history if record.round < self.lineage.rounds]
         missing = missing_sites.find_in_records(self.status, rounds)
-        return [site for site in missing if site.asked]
+        return [site for site in missing if site.name not in self.spec.evaluators]
 
 
 def render_card(run: Run) -> str:

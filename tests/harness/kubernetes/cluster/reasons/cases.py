@@ -48,6 +48,12 @@ NOT_HERE: Final = {
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
+    **{
+        Told(
+            "SitePolicy", "WebhookReady", reason
+        ): "no job shows it: tests/e2e/control_plane/operator/cli/test_catalog.py"
+        for reason in POLICY_CONDITIONS["WebhookReady"].reasons
+    },
     Told("SitePolicy", "SettingsEffective", "NoEffect"): "no job shows it: tests/unit/policy/test_ineffective.py",
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
