@@ -180,7 +180,7 @@ def _trouble(site: Raw) -> str:
 
 def obstacles(job: Raw) -> list[Obstacle]:
     """Return the conditions that block the job, in the order of its stages."""
-    found = []
+    found: list[Obstacle] = []
     for condition in (job.get("status") or {}).get("conditions") or ():
         kind, reason = condition["type"], condition["reason"]
         bad = "True" if kind in _BAD_WHEN_TRUE else "False"
