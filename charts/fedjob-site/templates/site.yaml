@@ -45,8 +45,11 @@ spec:
 {{- range $document := .Files.Get "files/role.yaml" | splitList "\n---\n" }}
 {{- $role := $document | fromYaml }}
 {{- if eq $role.kind "ClusterRole" }}
+{{- /* Catalogs are in the namespaces of jobs, and a site's installer cannot grant what it lacks. */}}
+{{- $rules := list }}
+{{- range $role.rules }}{{ if not (has "sitecatalogs" .resources) }}{{ $rules = append $rules . }}{{ end }}{{ end }}
 ---
-{{ dict "apiVersion" $role.apiVersion "kind" "Role" "metadata" (dict "name" "fedjob-operator" "namespace" $.Release.Namespace "labels" $labels) "rules" $role.rules | toYaml }}
+{{ dict "apiVersion" $role.apiVersion "kind" "Role" "metadata" (dict "name" "fedjob-operator" "namespace" $.Release.Namespace "labels" $labels) "rules" $rules | toYaml }}
 {{- end }}
 {{- end }}
 ---

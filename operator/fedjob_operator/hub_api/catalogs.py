@@ -32,6 +32,7 @@ log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 2.0
 _RETRY_SECONDS = 60.0
+_DENIED_SECONDS = 3600.0  # a Role of an earlier release lacks the permission, and steady 403s raise an alert
 _BURST_BYTES = 4 * 2**20
 _SITE_UID = f"{names.GROUP}/site-uid"  # annotation; a new site of the same name inherits nothing
 
@@ -83,6 +84,7 @@ class Catalogs:
     _stored: dict[Place, Raw] = field(default_factory=dict)  # UID and version of each object
     _sources: dict[Place, _Source] = field(default_factory=dict)  # of the objects that are up to date
     _list_at: dict[str, float] = field(default_factory=dict)  # by watched namespace
+    _unlisted: set[str] = field(default_factory=set)  # namespaces whose last list has failed
     _retry_at: dict[Place, float] = field(default_factory=dict)
     _failing: set[str] = field(default_factory=set)  # namespaces whose error is logged
     _rates: defaultdict[str, Rate] = field(
@@ -92,14 +94,23 @@ class Catalogs:
     async def follow(self) -> None:
         """Keep the catalogs current, until cancelled."""
         while True:
-            for namespace in self.access.spaces():
-                if self._list_at.get(namespace, 0.0) <= time.monotonic():
+            self._list_at = {namespace: self._list_at.get(namespace, 0.0) for namespace in self._find_namespaces()}
+            for namespace, due in list(self._list_at.items()):
+                if due <= time.monotonic():
                     await self._list(namespace)
             wanted = dict(self._list_wanted())
             self._retry_at = {place: at for place, at in self._retry_at.items() if at > time.monotonic()}
             for place in sorted((wanted.keys() | self._stored.keys()) - self._retry_at.keys()):
                 await self._update(place, wanted.get(place))
             await asyncio.sleep(_LOOK_SECONDS)
+
+    def _find_namespaces(self) -> set[str]:
+        """Return the namespaces that may have catalogs, "" for all. A site grants no access to them in its own."""
+        store = self.access.store
+        allowed = {namespace for site in store.sites() for namespace in site.allowed}
+        of_teams = allowed | store.namespaces_of(names.FEDERATED_JOB.name)
+        only_of_sites = store.namespaces_of(names.SITE_POLICY.name) - of_teams
+        return set(self.access.spaces()) - only_of_sites
 
     async def _list(self, namespace: str) -> None:
         """Find the objects of an earlier leader, and those that others have changed. namespace: "" for all."""
@@ -109,9 +120,11 @@ class Catalogs:
             async for raws, _ in self.cluster.pages(names.SITE_CATALOG, namespace, accept=METADATA):
                 found |= {(raw["metadata"]["namespace"], raw["metadata"]["name"]): _identify(raw) for raw in raws}
         except ApiError as e:
-            self._list_at[namespace] = time.monotonic() + _RETRY_SECONDS
+            self._list_at[namespace] = time.monotonic() + (_DENIED_SECONDS if e.status == 403 else _RETRY_SECONDS)
+            self._unlisted.add(namespace)
             self._log_once(namespace, e)
             return
+        self._unlisted.discard(namespace)
         for place, identity in list(self._stored.items()):
             if namespace in ("", place[0]) and found.get(place) != identity:
                 self._forget(place)
@@ -135,7 +148,7 @@ class Catalogs:
 
     async def _update(self, place: Place, source: _Source | None) -> None:
         """Write a catalog if its source has changed, or delete one that has no source."""
-        if place[0] in self.access.store.forbidden:
+        if place[0] in self.access.store.forbidden or not self._unlisted.isdisjoint(("", place[0])):
             return
         try:
             if source is None:

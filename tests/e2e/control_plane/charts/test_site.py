@@ -135,7 +135,9 @@ def test_rights_for_a_limited_hub_are_those_of_the_role(helm: Helm, values: str)
     without = helm.template("fedjob-site", "-f", values, "--set", "rbac.grant=false")
     assert not [o for o in without if "Role" in o["kind"]]
     objects = helm.template("fedjob-site", "-f", values, namespace="hospital-a")
-    assert one(objects, "Role")["rules"] == everywhere["rules"]
+    assert one(objects, "Role")["rules"] == [
+        rule for rule in everywhere["rules"] if rule["resources"] != ["sitecatalogs"]
+    ]
     subject = {"kind": "ServiceAccount", "name": "fedjob-operator", "namespace": "fedjob-system"}
     assert one(objects, "RoleBinding")["subjects"] == [subject]
 
