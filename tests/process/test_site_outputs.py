@@ -294,6 +294,14 @@ def test_after_alone_each_site_keeps_its_own_model(new_job):
     for site in ("a", "bb"):
         assert load_file(outputs[site] / "model.safetensors")["h"].tolist() == [1 + 2 * len(site)] * 3
         assert record(outputs[site])["modelDigest"] == file_digest(run.folder / "models" / site / "model.safetensors")
+        assert "missingSites" not in record(outputs[site])
+
+
+def test_a_site_is_told_how_many_sites_its_model_lacks(new_job):
+    script = SCRIPT.replace("def step", "assert fedjob.get_site_name() != 'plain'\ndef step")
+    spec = {"workflow": {"rounds": 1, "quorum": 1}, "failurePolicy": {"siteRestarts": 0}}
+    _, outputs = run_with_policy(new_job, ["a", "plain"], script, **spec)
+    assert record(outputs["a"])["missingSites"] == 1
 
 
 TABLE = """

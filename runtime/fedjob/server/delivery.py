@@ -12,6 +12,7 @@ from ..api.limits import SITE_TABLES
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
 from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
+from ..telemetry.missing_sites import find_in_rounds
 from ..telemetry.records import HISTORY_FILE, SITE_MODELS_FOLDER, read_history, to_json
 from ..telemetry.site_record import REASONS
 from ..tensors import precision
@@ -51,6 +52,8 @@ def spread(config: ServerConfig, job: Coordinator, state: State) -> None:
 
 def prepare(config: ServerConfig, job: Coordinator, state: State) -> None:
     """Decide what sites are offered, once the job's results are published. state: its last one."""
+    if job.deliveries.waiting_sites():
+        job.deliveries.missing_sites = len(find_in_rounds(job.clients, read_history(config.run / HISTORY_FILE)))
     if config.job.spec.model.deliver is False:
         offer = Offer(reason="Forbidden")
     elif _stays_at_sites(config):

@@ -41,17 +41,24 @@ def describe(missing: Sequence[MissingSite], subject: str = "the result") -> str
 def find_in_records(status: Status, history: Sequence[RoundRecord]) -> list[MissingSite]:
     """Return the job's sites that a run lacks, by name."""
     found = {score.site: MissingSite(score.site) for score in status.external if score.failure}
+    found |= {site.name: site for site in find_in_rounds([each.name for each in status.training_sites], history)}
+    return [found[name] for name in sorted(found)]
+
+
+def find_in_rounds(sites: Sequence[str], history: Sequence[RoundRecord]) -> list[MissingSite]:
+    """Return those of a job's training sites that its rounds lack."""
+    found: dict[str, MissingSite] = {}
     rounds = participation.of(history)
     if not rounds:  # the job only evaluates
         found |= {each.site: MissingSite(each.site) for record in history for each in record.missing}
     is_asynchronous = any(record.details.staleness for record in history)  # there, an absent site gets no task
-    for site in status.training_sites:
-        part = rounds.get(site.name)
+    for site in sites:
+        part = rounds.get(site)
         if part is None and is_asynchronous:
-            found[site.name] = MissingSite(site.name)
+            found[site] = MissingSite(site)
         elif part and _lacks_rounds(part.asked, part.answered, part.cause.reason if part.cause else ""):
-            found[site.name] = MissingSite(site.name, part.asked, part.answered)
-    return [found[name] for name in sorted(found)]
+            found[site] = MissingSite(site, part.asked, part.answered)
+    return list(found.values())
 
 
 def find_in_resource(job: Mapping[str, Any]) -> list[MissingSite]:

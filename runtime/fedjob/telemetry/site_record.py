@@ -44,7 +44,10 @@ _SERIES = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class SiteRecord:
-    """Totals over all processes of a site. next_round: the one after the last that is counted, from 0."""
+    """Totals over all processes of a site. next_round: the one after the last that is counted, from 0.
+
+    missing_sites: how many training sites the job's result lacks, in some or all rounds.
+    """
 
     rounds: int = 0
     bytes_sent: int = 0
@@ -52,6 +55,7 @@ class SiteRecord:
     next_round: int = 0
     model_digest: str = ""
     reason: str = ""
+    missing_sites: int = 0
 
     def at_least(self, other: SiteRecord | None) -> SiteRecord:
         """Return this record with the higher of each count."""
@@ -65,7 +69,8 @@ class SiteRecord:
     def to_dict(self) -> dict[str, Any]:
         """Return what `of_dict` reads."""
         model = {"modelDigest": self.model_digest or None, "reason": self.reason or None}
-        return {**self.counts(), "nextRound": self.next_round, **model}
+        missing = {"missingSites": self.missing_sites} if self.missing_sites else {}
+        return {**self.counts(), "nextRound": self.next_round, **model, **missing}
 
     def line(self) -> str:
         """Return the record for a termination message or a log."""
@@ -79,6 +84,7 @@ def of_dict(found: Any) -> SiteRecord | None:
     digest, reason = found.get("modelDigest"), found.get("reason")
     return SiteRecord(
         **{name: _count(found.get(key)) for key, name in _COUNTS.items()},
+        missing_sites=_count(found.get("missingSites")),
         next_round=_count(found.get("nextRound")),
         model_digest=digest if isinstance(digest, str) and _DIGEST.fullmatch(digest) else "",
         reason=reason if isinstance(reason, str) and reason in REASONS else "",

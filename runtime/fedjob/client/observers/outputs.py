@@ -137,6 +137,8 @@ class Outputs(Observer):
                 self._concluded = True
                 # The server also knows the rounds of a pod that was killed with its record.
                 self._record = self._record.at_least(SiteRecord(min(end.rounds, self._config.workflow["rounds"])))
+                if end.missing_sites:  # a client that connects after the delivery is told none
+                    self._record = replace(self._record, missing_sites=end.missing_sites)
                 self._explain(end)
                 self._store_tables(end)
             self.save(durable=self._where.folder is not None)

@@ -130,6 +130,8 @@ async def copy(remote: Run, asked: Request, claim: str) -> None:
         announce(f"no final model: {REASONS.get(record.reason, 'its record does not say why')}")
     moved = f"sent {bytes_text(record.bytes_sent)}, received {bytes_text(record.bytes_received)}"
     announce(f"{asked.to}: {plural(files.files, 'other file')}; trained {plural(record.rounds, 'round')}, {moved}")
+    if record.missing_sites:
+        notify(f"warning: the result lacks {record.missing_sites} of the job's sites in some or all rounds")
     if files.incomplete:
         raise ClusterError(f"some files were left out; they stay in {folder} on the claim {claim}")
 

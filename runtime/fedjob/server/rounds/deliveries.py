@@ -68,6 +68,7 @@ class Deliveries:
         self._sites = sites
         self._monitor = monitor
         self.offer = Offer(reason="Late")
+        self.missing_sites = 0  # that the result lacks; a site is not told their names
         self._failed: dict[str, str] = {}  # why sites that have answered lack the model
         self._ends: dict[str, tuple[Push, wire.Downward]] = {}  # that are held back
         self._wanting, self.held = self._load()
@@ -88,6 +89,7 @@ class Deliveries:
             if event.HasField("end"):
                 event.end.rounds = len(self._sites.snapshot_of(site).rounds)
                 if wants and event.end.state == "Complete" and site in self._wanting:
+                    event.end.missing_sites = self.missing_sites
                     if not self.offer.reason_for(site):
                         self._ends[site] = push, event
                         return push(wire.Downward(final_model=self.offer.message(site)))

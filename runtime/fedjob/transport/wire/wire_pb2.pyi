@@ -309,20 +309,22 @@ class Cancel(_message.Message):
     def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class End(_message.Message):
-    __slots__ = ("state", "reason", "message", "rounds", "no_model", "tables")
+    __slots__ = ("state", "reason", "message", "rounds", "no_model", "tables", "missing_sites")
     STATE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     NO_MODEL_FIELD_NUMBER: _ClassVar[int]
     TABLES_FIELD_NUMBER: _ClassVar[int]
+    MISSING_SITES_FIELD_NUMBER: _ClassVar[int]
     state: str
     reason: str
     message: str
     rounds: int
     no_model: str
     tables: str
-    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., rounds: _Optional[int] = ..., no_model: _Optional[str] = ..., tables: _Optional[str] = ...) -> None: ...
+    missing_sites: int
+    def __init__(self, state: _Optional[str] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., rounds: _Optional[int] = ..., no_model: _Optional[str] = ..., tables: _Optional[str] = ..., missing_sites: _Optional[int] = ...) -> None: ...
 
 class FinalModel(_message.Message):
     __slots__ = ("digest", "size", "held", "description")
