@@ -61,6 +61,7 @@ def test_nothing_is_dispatched_through_strings() -> None:
                     "model_from_code.py",
                     "custom.py",
                     "deprecated.py",
+                    "extension_modules.py",
                     "preload.py",
                     "script.py",
                     "siblings.py",

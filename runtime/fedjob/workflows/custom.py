@@ -221,13 +221,13 @@ class _Execution:
             raise _invalid(place or self._place("start"), f"{e}; keep trees, arrays, numbers or text") from None
         kept, position, stuck = self._variables.changed(frame)
         unstorable = {name: why for name, value in kept.items() if (why := self._variables.why_not(value, name))}
-        lost = [why + self.packages.advise(name) for name, why in unstorable.items()]
+        lost = [why + self.packages.advise(self._variables.find_module(name)) for name, why in unstorable.items()]
         lost += [f"{name} changes between rounds, outside State" for name in stuck]
         variables = [[name, packer.pack(value, name)] for name, value in kept.items() if name not in unstorable]
         values = {"state": packed, "variables": variables, "position": position, "lost": lost, "inputs": self._inputs}
         if self._siblings.modules:
             values["modules"] = list(self._siblings.modules)
-        if installed := self.packages.names & {name.partition(": ")[0] for name in kept}:
+        if installed := self.packages.names & set(map(self._variables.find_module, kept)):
             values["installed"] = sorted(installed)
         trees = tuple(packer.trees[hasattr(state.model, "layout") :])
         return Saved(round=state.round, model=state.model, fedjob_trees=trees, fedjob_values=values)

@@ -49,10 +49,9 @@ class ExtensionModules:
                 importlib.import_module(name)
         self._watch_loaded()
 
-    def advise(self, variable: str) -> str:
-        """Return a remark on a variable that cannot be saved; "" unless it belongs to a package."""
-        module, is_global, _ = variable.partition(": ")
-        if not is_global or module not in self.names:
+    def advise(self, module: str) -> str:
+        """Return a remark on a module's variable that cannot be saved; "" unless it belongs to a package."""
+        if module not in self.names:
             return ""
         return f" (if it is only a cache, set STATELESS = [{module.partition('.')[0]!r}])"
 

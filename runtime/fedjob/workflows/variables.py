@@ -70,6 +70,11 @@ class Variables:
             self._modules[prefix] = vars(module)
             self._first |= {place: self._print(value) for place, value, _ in self._list_globals(prefix)}
 
+    def find_module(self, variable: str) -> str:
+        """Return the name of the watched module that has a variable; "" for one of the user's file."""
+        prefixes = (prefix for prefix in self._modules if prefix and variable.startswith(prefix))
+        return next((str(self._modules[prefix]["__name__"]) for prefix in prefixes), "")
+
     def _is_watched(self, names: dict[str, Any]) -> bool:
         return any(names is each for each in self._modules.values())
 
@@ -155,7 +160,7 @@ class Variables:
         restored = [name for name in values if name in setters and name not in changes]
         for name in restored:
             setters[name](values[name])
-            if ": " in name:  # `start` may have changed an installed module before this execution first saw it
+            if self.find_module(name):  # `start` may have changed an installed one before this execution saw it
                 self._first.pop(name, None)
         for name in values.keys() - setters.keys():  # a `global` statement has created it in a round
             if (found := _GLOBAL.fullmatch(name)) and found["module"] in self._modules:
