@@ -27,7 +27,7 @@ STARTERS = {
     "runtime/fedjob/results/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
     "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
     "runtime/fedjob/training/per_task/runners.py": "the script, behind the subreaper",
-    "operator/fedjob_site/cli/commands.py": "the service, which replaces the command",
+    "operator/fedjob_site/cli/joining.py": "the service, which replaces the command",
     "operator/fedjob_site/cli/job_files.py": "the reader of outputs, which is killed when the copy ends",
     "operator/fedjob_site/cli/rehearsal.py": "the trial, which ends when its input closes",
     "operator/fedjob_site/systemd.py": "commands of systemd, each with a deadline",

@@ -56,6 +56,8 @@ WRITERS = {
     "runtime/fedjob/local/supervisor.py": "logs",
     "runtime/fedjob/server/standby.py": "a log",
     "runtime/fedjob/local/debug/output.py": "logs",
+    "operator/fedjob_site/rehearsal/containers.py": "a file that only this run reads",
+    "operator/fedjob_site/rehearsal/foreground.py": "a file that only this run reads",
     "runtime/fedjob/local/debug_run.py": "a file that only this run reads",
     "runtime/fedjob/client/process/local_exit.py": "a file that only this run reads",
     "runtime/fedjob/local/task_directory.py": "a copy that every task makes again, and the script's own files",

@@ -149,7 +149,7 @@ def test_a_rehearsal_reads_the_real_data_and_sends_approves_and_charges_nothing(
 
     with consortium.submit(document) as job:
         job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
-        budgets = podman.read_status()["budgets"]
+        budgets = until("the ledger", lambda: podman.read_status()["budgets"])
         podman.run("rehearse", job.name, "--set", "model.initial.object=first:model")
         [folder] = podman.home.glob("jobs/rehearsals/*/rehearsed-01")
         assert (folder / "model.safetensors").exists()
