@@ -705,16 +705,16 @@ spec:
                         after `schema: |`.'
                       type: string
                       maxLength: 65536
-                x-kubernetes-list-type: atomic
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - name
               webhook:
                 description: 'Chat channel that is told about jobs that wait for approval. Default: none.'
                 type: object
-                required:
-                - secret
                 properties:
                   secret:
                     description: 'Secret in the policy''s namespace, with the https URL under the key url, and optionally the server''s CA under
-                      ca.crt. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                      ca.crt. Default: no messages are sent. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253

@@ -12,6 +12,7 @@ NAMES["runtime/fedjob/results/trackers/description.py"] = 1  # the name of a job
 NAMES["runtime/fedjob/results/trackers/tensorboard_sink.py"] = 1  # of a folder
 NAMES["runtime/fedjob/cli/sign.py"] = 1  # a proposed name for an entry of a policy, which has the whole key
 NAMES["runtime/fedjob/jobfile/job_series.py"] = 1  # the end of a long job name
+NAMES["runtime/fedjob/trust/approvals/proposal.py"] = 1  # the ID of a study approval, which a person types
 # Recognized once, and then bound to a whole digest.
 FORMER_APPROVALS = {"operator/fedjob_operator/resources/deprecated.py": 1}
 

@@ -118,6 +118,7 @@ JOB_RULES = [
             ({"valueFrom": {"configMapKeyRef": {"name": "fj-a", "key": "file-0"}}}, "must not be an object owned by fedjob"),
         )
     ],
+    ("spec/study", {"title": "a", "scope": {"maxJobs": 1, "vary": [{"field": "workflow.seed", "min": 2, "max": 1}]}}, "either values, or min and max"),
     ("spec/trainer/resources/limits", {"a b": "1"}, "a Kubernetes resource name"),
     ("spec/trainer/resources/requests", {"a b": "1"}, "a Kubernetes resource name"),
     ("spec/server/resources/limits", {"a b": "1"}, "a Kubernetes resource name"),
@@ -306,6 +307,7 @@ OTHER_RULES = [
     (SITE_JOB, "spec/trainer/env", [{"name": "A", "valueFrom": {}}], "exactly one of secretKeyRef and configMapKeyRef"),
     (SITE_JOB, "spec/trainer/env", [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "fj-a", "key": "tls.key"}}}],
      "must not be an object owned by fedjob"),
+    (SITE_JOB, "spec/study", {"title": "a", "scope": {"maxJobs": 1, "vary": [{"field": "workflow.seed", "min": 2}]}}, "either values, or min and max"),
     (SITE_JOB, "spec/trainer/files", {"/a": ""}, "a relative path"),
     (SITE_JOB, "spec/trainer/files", {"a": "x" * 262_144, "b": "x"}, "at most 262144 bytes in total"),
     (SITE_JOB, "spec/trainer/files", {"a": "", "a/b": ""}, "the folder of another"),

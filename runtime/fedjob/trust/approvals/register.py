@@ -23,7 +23,7 @@ from .stored import Raw, StoredJob
 
 NAME: Final = f"{CHILD_PREFIX}studies"
 _DATA_KEY: Final = "studies.json"
-_MARK_DIGITS: Final = 32
+_MARK_BYTES: Final = 64 + len('"",')
 _WITHDRAWAL_BYTES: Final = 2048
 
 State = Literal["Approved", "Expired", "Withdrawn"]
@@ -158,10 +158,10 @@ def reduce(spec: SiteJobSpec) -> SiteJobSpec:
 
 def mark(job: StoredJob) -> str:
     """Return what counts as one job. A job that the hub changes, or deletes and assigns again, counts again."""
-    return hashlib.sha256(f"{job.raw['metadata']['uid']} {job.digest}".encode()).hexdigest()[:_MARK_DIGITS]
+    return hashlib.sha256(f"{job.raw['metadata']['uid']} {job.digest}".encode()).hexdigest()
 
 
 def _measure(approval: StudyApproval) -> int:
     """Return the bytes that an approval can grow to."""
-    places = (approval.max_jobs - len(approval.jobs)) * (_MARK_DIGITS + len('"",'))
+    places = (approval.max_jobs - len(approval.jobs)) * _MARK_BYTES
     return len(approval.model_dump_json().encode()) + places + _WITHDRAWAL_BYTES
