@@ -12,6 +12,10 @@ from harness.machine.lone_site import SAVES_AND_EXITS, LoneSite
 pytestmark = pytest.mark.nightly
 SETTINGS = {"engine": "Podman", "data": [{"name": "scans", "path": "/srv/scans"}]}
 UNIT = ".config/systemd/user/fedjob-site.service"
+# The last step of `join --start`, whose other steps need a hub.
+START = """from fedjob_site.cli.joining import start_service
+from fedjob_site.home import Home, find_default_home
+start_service(Home(find_default_home()))"""
 
 
 @pytest.fixture
@@ -48,7 +52,7 @@ def test_scripts_outlive_a_restart_of_the_service_and_a_shutdown_is_no_end_of_th
     machine.run("sh", "-c", f'mkdir -p $(dirname {UNIT}) && echo "$0" >{UNIT}', earlier)
     assert "warning" not in site.apply(**SETTINGS)
     machine.run("fedjob-site", "load", "busybox.tar", busybox.NAME)
-    machine.run("systemctl", "--user", "enable", "--now", "fedjob-site")
+    assert "The service is running" in machine.run("python3", "-c", START).stdout
 
     site.start("saves", f"cat /data/age /sys/fs/cgroup/memory.max; {SAVES_AND_EXITS}", data="scans", memory="64Mi")
     site.start("fails", SAVES_AND_EXITS.replace("exit 0", "exit 1"))

@@ -42,6 +42,8 @@ def instructions(chart: SiteChart, installed: str | None = None) -> list[str]:
         lines.append("If the registry requires a login, the site also needs a pull secret, named in imagePullSecrets.")
     else:
         lines.append("The site's nodes need the images of `make images`; or set operator.image.registry in site.yaml.")
+        if "digest" in chart.image:
+            lines.append("Import the hub's own archives there with hack/load-images, so that the digests match.")
     lines.append("On a Linux machine or with Slurm instead: fedjob-site join join-code.txt --policy site.yaml")
     if installed:  # in its own version, as an older chart could drop fields of its policy
         upgrade = f"helm upgrade {_RELEASE} {_source(chart, installed)} -n {_NAMESPACE} --reset-then-reuse-values"
