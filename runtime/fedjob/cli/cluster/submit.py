@@ -14,7 +14,7 @@ from ...cluster.control.check import ANSWER_SECONDS, has_answers, silent_sites
 from ...cluster.control.manifest import code_text
 from ...cluster.control.submission import Submission, check, check_names, submit, submit_series
 from ...cluster.errors import EXIT_TIMEOUT
-from ...cluster.jobs import Raw, condition, has_failed, has_global_model, publishes, verdict
+from ...cluster.jobs import Raw, condition, find, has_failed, has_global_model, publishes, verdict
 from ...cluster.status.next_steps import call
 from ...cluster.status.operator_health import neglect
 from ...cluster.status.views import render
@@ -41,7 +41,7 @@ async def submit_all(cluster: Connection, submissions: Sequence[Submission], *, 
     failed = []
     for job in jobs:
         is_watched = watch and verdict(job) is None
-        if has_failed(job) or (is_watched and await until_the_end(cluster, job, watch=True) != 0):
+        if has_failed(job) or (is_watched and await _watch(cluster, job) != 0):
             failed.append(job["metadata"]["name"])
 
     namespace = jobs[0]["metadata"]["namespace"]
@@ -50,6 +50,12 @@ async def submit_all(cluster: Connection, submissions: Sequence[Submission], *, 
     if failed:
         say(f"failed: {names_text(failed)}; to continue these, repeat the command with --resume", err=True)
     return 1 if failed else 0
+
+
+async def _watch(cluster: Connection, submitted: Raw) -> int:
+    """Watch a job from its present state, as the earlier jobs of its series may have taken hours."""
+    cluster.namespace = submitted["metadata"]["namespace"]
+    return await until_the_end(cluster, await find(cluster, submitted["metadata"]["name"]), watch=True)
 
 
 async def check_all(cluster: Connection, submissions: Sequence[Submission], *, is_series: bool) -> int:
