@@ -158,6 +158,7 @@ def test_an_approval_ends_also_for_counted_jobs_and_its_digest_cannot_be_replaye
     site.now = NOW
     site.register = site.register.withdraw(first.approval, Withdrawal(time=NOW, by="dpo", reason="no consent"))
     assert "withdrawn by dpo; reason: no consent" in site.judge(describe()).message
+    assert "withdrawn" in proposal.propose(assign(describe(examples=5)), site.policy, site.register, NOW).earlier
     site.approve(describe())
     assert site.proposal.digest != first.digest
     assert site.judge(describe()).reason == "Accepted"

@@ -107,7 +107,9 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
     )
     if register.add(approval) is None:
         raise NoProposalError("the site has no room for this study; withdraw another one")
-    return Proposal(approval, digest, earlier[-1].explain_closure(now) if earlier else "")
+    # Also one that does not cover the job: an edit must not hide a colleague's withdrawal.
+    namesakes = [each for each in register.approvals if each.title == approval.title]
+    return Proposal(approval, digest, namesakes[-1].explain_closure(now) if namesakes else "")
 
 
 def group_by_study(

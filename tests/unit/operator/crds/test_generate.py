@@ -78,7 +78,9 @@ def test_a_definition_is_small_and_has_status_and_columns(resource: Resource) ->
     copy = json.dumps(printed, separators=(",", ":"))
     assert len(copy) + 5 * sum(map(copy.count, "<>&")) < MAX_BYTES  # kubectl writes these as six bytes
     version = printed["spec"]["versions"][0]
-    assert version.get("subresources") == (None if resource.kind.name in ("JobReport", "SiteCatalog") else {"status": {}})
+    assert version.get("subresources") == (
+        None if resource.kind.name in ("JobReport", "SiteCatalog") else {"status": {}}
+    )
     assert [column["name"] for column in version["additionalPrinterColumns"]][-1] == "Age"
     assert printed["spec"]["names"]["categories"] == ["fedjob"]
 
