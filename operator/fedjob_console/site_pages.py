@@ -190,7 +190,7 @@ class SitePages:
         if approval is None or terms is None:
             raise not_found()
         # Repeated with every refresh, so that the page shows whether the scripts could be stopped.
-        stop_remedy = await studies.enforce_withdrawal(site, terms.id) if approval.withdrawal else None
+        stop_remedy = await studies.enforce_withdrawal(site) if approval.withdrawal else None
         entries = [each for each in await self.source.list_entries() if each.job.study_approval == terms.id]
         return visit.show(
             "approved_study",

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.study import Variation
-from fedjob.cluster.control.study_scope import count_approvals, declare_scope
+from fedjob.cluster.control.study_scope import count_approvals, declare_scope, list_outliers
 from fedjob.jobfile import validate
 from fedjob.jobfile.job_series import SeriesOptions, plan_series
 from fedjob.trust.approvals import proposal, scope
@@ -164,6 +164,16 @@ def test_an_approval_ends_also_for_counted_jobs_and_its_digest_cannot_be_replaye
     assert site.judge(describe()).reason == "Accepted"
 
 
+def test_a_withdrawal_ends_every_version_of_a_study_but_not_that_of_another_team():
+    site = Site(describe())
+    of_others = describe(job={**SPEC["job"], "namespace": "team-b"})
+    site.approve(of_others)
+    site.approve(describe(examples=5))
+    assert site.proposal.earlier == "stays in force, with 3 of its jobs unused"
+    site.register = site.register.withdraw(site.proposal.approval, Withdrawal(time=NOW, by=None, reason="no"))
+    assert [site.judge(each).reason for each in (describe(), of_others)] == ["NeedsApproval", "Accepted"]
+
+
 def test_the_policy_and_a_denial_outrank_the_study():
     site = Site(describe(), checks=[{"expression": "job.workflow.seed < 5", "message": "no"}])
     assert site.judge(describe(workflow={"rounds": 10, "seed": 7})).reason == "Refused"
@@ -247,5 +257,6 @@ def test_a_series_declares_what_it_varies(fields, vary, approvals):
     documents = [job.model_dump(mode="json", exclude_unset=True) for job in jobs]
     study = {"title": "x", "scope": declare_scope(jobs)}
     scoped = [validate(each | {"spec": each["spec"] | {"study": study}}) for each in documents]
+    assert not list_outliers(scoped)
     assert count_approvals(scoped, PINNED) == approvals
     assert count_approvals(scoped, TRAINER["image"]) == len(jobs)

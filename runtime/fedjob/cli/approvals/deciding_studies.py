@@ -6,7 +6,7 @@ from ...base.terminal import say
 from ...base.text.formatting import names_text, plural, seconds_text
 from ...cluster.errors import EXIT_TIMEOUT
 from ...cluster.sites import studies
-from ...cluster.sites.site import Site, find_job
+from ...cluster.sites.site import Site, await_verdict, find_job
 from ...trust.approvals.proposal import Terms
 from ...trust.approvals.review import Review
 from ...trust.approvals.stored import StoredJob
@@ -21,6 +21,7 @@ def find_proposal(request: Request) -> tuple[StoredJob, Review, Terms] | None:
         job = await find_job(site, request.name, request.digest)
         if not job.has_scope:
             return None
+        await await_verdict(site, job, studies.OPERATOR_SECONDS)  # it may just have arrived
         job, shown = await showing.read_review(site, name=job.name)
         terms = shown.study_approval
         return (job, shown, terms) if terms and terms.digest and request.digest in (None, terms.digest) else None
@@ -65,21 +66,28 @@ def deny(request: Request, job: StoredJob, shown: Review, terms: Terms, reason: 
 
 def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
     """Withdraw the approval of a study, and return the exit code."""
-    if asks and terms.state != "Withdrawn":
+    if asks:
         showing.print_terms(terms, err=True)
-        confirm("Withdraw it, and stop its jobs? The hub is told the reason and your user name.", "withdrawn")
+        confirm(
+            "Withdraw all its versions, and stop their jobs? The hub is told the reason and your user name.",
+            "withdrawn",
+        )
 
     async def work(site: Site) -> bool:
         is_recorded = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
-        done = f"withdrew {terms.id}" if is_recorded else f"{terms.id} is already withdrawn"
+        done = (
+            f"withdrew {terms.id} and any other version of the study"
+            if is_recorded
+            else f"{terms.id} is already withdrawn"
+        )
         text = f"{done}; its unfinished jobs wait for a new approval"
         _report(request, text, decision="Withdrawn", study=terms.id, isRecorded=is_recorded)
-        remedy = await studies.enforce_withdrawal(site, terms.id)
+        remedy = await studies.enforce_withdrawal(site)
         if remedy:
             say(f"warning: the study's jobs may still run, and send results; to end them, {remedy}", err=True)
         elif remedy is not None:
             say("stopping the study's scripts without the site's operator", err=True)
-        return remedy is None or not await studies.await_withdrawal(site, terms.id, request.timeout_seconds)
+        return remedy is None or not await studies.await_withdrawal(site, request.timeout_seconds)
 
     if not request.place.run(work, decides=True):
         say("the site's operator has not answered; check that it runs", err=True)

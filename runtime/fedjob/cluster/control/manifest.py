@@ -34,6 +34,7 @@ class Source:
     path: Path
     job: FederatedJob
     code: Mapping[str, str]
+    series: str = ""  # the name in the job file, if this is one job of a series
 
     @property
     def model_path(self) -> Path | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from ...jobfile import Override
@@ -33,4 +34,5 @@ def read_sources(
         return sources
     from .local_model import with_digest  # loads numpy
 
-    return [with_digest(source) for source in sources]  # so that a repeated series notices another model
+    # With the digest, so that a repeated series notices another model.
+    return [replace(with_digest(source), series=series.name) for source in sources]

@@ -7,7 +7,6 @@ import copy
 import re
 from collections.abc import Sequence
 from importlib.util import find_spec
-from itertools import takewhile
 from typing import Any
 
 from ...base.text.formatting import plural
@@ -20,7 +19,7 @@ from ..errors import ApiFailure
 from ..events import notify
 from ..jobs import Raw, has_failed, verdict
 from ..runtime_image import find_runtime_image
-from .study_scope import count_approvals, declare_scope
+from .study_scope import count_approvals, declare_scope, list_outliers
 from .submitter import preview
 
 Document = dict[str, Any]
@@ -28,8 +27,8 @@ _IN_A_REGISTRY = re.compile(r"(?P<host>[^/]*[.:][^/]*)/(?P<repository>[^:@]+)(:(
 _LOOPBACK = re.compile(r"(localhost|127\.0\.0\.1):[0-9]+")
 
 
-async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, Raw | None]]) -> None:
-    """Write the scope into each document. jobs: each with the job of its name on the cluster, if any."""
+async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, Raw | None]], series: str) -> None:
+    """Write the scope into each document. jobs: each with the job of its name on the cluster. series: its name."""
     documents = [document for document, _ in jobs]
     new = [document for document, before in jobs if before is None]
     pinned_by_author = [document for document in documents if "pinnedImage" in _read_scope(document)]
@@ -37,7 +36,7 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
         if before is not None:
             _keep_scope(document, before)
     if len(jobs) > 1 and new and not _read_scope(new[0]):
-        await _add_scope(cluster, documents, new)
+        await _add_scope(cluster, documents, new, series)
 
     # A job that stands still may continue with a corrected image.
     stopped = [document for document, before in jobs if before and is_stopped(before)]
@@ -45,6 +44,8 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
     needs_default = any("image" not in each["spec"]["trainer"] for each in scoped)
     default_image = await find_runtime_image(cluster) if needs_default else ""
     await _pin_images([each for each in scoped if each not in pinned_by_author], default_image)
+    for name, field in list_outliers([validate(each) for each in scoped]):
+        notify(f"study   {name} has a {field} outside spec.study.scope, so it needs its own approval")
     if len(new) > 1 and scoped:
         approvals = count_approvals([validate(each) for each in new], default_image or DEFAULT_IMAGE)
         notify(f"study   {plural(approvals, 'approval')} for {len(new)} jobs, at each site that approves studies")
@@ -71,9 +72,8 @@ def _keep_scope(document: Document, before: Raw) -> None:
         declared.setdefault("pinnedImage", earlier["pinnedImage"])
 
 
-async def _add_scope(cluster: Connection, documents: Sequence[Document], new: Sequence[Document]) -> None:
+async def _add_scope(cluster: Connection, documents: Sequence[Document], new: Sequence[Document], title: str) -> None:
     declared = declare_scope([validate(each) for each in documents])
-    title = _find_common_start([each["metadata"]["name"] for each in documents])
     studies = [{"title": title, **each["spec"].get("study", {}), "scope": copy.deepcopy(declared)} for each in new]
     try:
         await preview(cluster, {**new[0], "spec": {**new[0]["spec"], "study": studies[0]}}, {"spec": {}})
@@ -83,11 +83,6 @@ async def _add_scope(cluster: Connection, documents: Sequence[Document], new: Se
             return
     for document, study in zip(new, studies, strict=True):
         document["spec"]["study"] = study
-
-
-def _find_common_start(names: Sequence[str]) -> str:
-    columns = zip(*(name.split("-") for name in names), strict=False)
-    return "-".join(words[0] for words in takewhile(lambda words: len(set(words)) == 1, columns))
 
 
 async def _pin_images(documents: Sequence[Document], default_image: str) -> None:

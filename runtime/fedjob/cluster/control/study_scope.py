@@ -35,6 +35,12 @@ def count_approvals(jobs: Sequence[FederatedJob], default_image: str) -> int:
     return max(map(_count_at_site, _assign(jobs, default_image)))
 
 
+def list_outliers(jobs: Sequence[FederatedJob]) -> list[tuple[str, str]]:
+    """Return the job and the field of each value that the job's own scope does not allow."""
+    assignments = (each for of_site in _assign(jobs, DEFAULT_IMAGE) for each in of_site)
+    return sorted({(each.job.name, field) for each in assignments for field in scope.list_undeclared(each)})
+
+
 def _count_at_site(assignments: Sequence[SiteJobSpec]) -> int:
     waiting = list(assignments)
     approvals = 0

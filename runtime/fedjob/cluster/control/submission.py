@@ -60,7 +60,9 @@ async def look_up(cluster: Connection, sources: Sequence[Source], namespace: str
         before = await existing(cluster, document["metadata"]["namespace"], source.job.metadata.name)
         found.append(Submission(source, document, before))
     await check_catalogs(cluster, found[0].document["metadata"]["namespace"], [each.job for each in sources])
-    await complete_studies(cluster, [(each.document, each.before) for each in found])
+    await complete_studies(
+        cluster, [(each.document, each.before) for each in found], sources[0].series or found[0].name
+    )
     return found
 
 

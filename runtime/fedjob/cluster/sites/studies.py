@@ -59,13 +59,13 @@ async def deny(site: Site, job: StoredJob, digest: str, by: str | None, reason: 
 
 
 async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) -> bool:
-    """End an approval. Return False if it was withdrawn already. Raises ClusterError if it does not exist."""
+    """End an approval and its other versions. Return False if all had ended. Raises ClusterError if it does not exist."""
     for _ in range(_TRIES):
         register = await site.read_studies()
         approval = register.find(approval_id)
         if approval is None:
             raise ClusterError(register.problem or f"no approved study {approval_id} at the site {site.where}")
-        if approval.withdrawal is not None:
+        if all(each.withdrawal for each in register.list_versions(approval)):
             return False
         withdrawal = Withdrawal(time=site.read_time(), by=answers.shorten_name(by), reason=reason)
         if await site.write_studies(register.withdraw(approval, withdrawal)):
@@ -76,30 +76,31 @@ async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) ->
 async def await_first_job(site: Site, approval_id: str, seconds: float) -> bool:
     """Return whether the operator has accepted a job under an approval within so many seconds."""
     with contextlib.suppress(ApiFailure, ClusterError):  # the decision stands, which an error would hide
-        return bool(await _await_jobs(site, approval_id, bool, seconds))
+        return bool(await _await_jobs(site, {approval_id}, bool, seconds))
     return False
 
 
-async def await_withdrawal(site: Site, approval_id: str, seconds: float) -> list[StoredJob]:
+async def await_withdrawal(site: Site, seconds: float) -> list[StoredJob]:
     """Wait for the operator to apply a withdrawal. Return the jobs that may still run after so many seconds."""
-    return await _await_jobs(site, approval_id, lambda jobs: not jobs, seconds)
+    withdrawn = {each.id for each in (await site.read_studies()).approvals if each.withdrawal}
+    return await _await_jobs(site, withdrawn, lambda jobs: not jobs, seconds)
 
 
-async def enforce_withdrawal(site: Site, approval_id: str) -> str | None:
-    """Stop the scripts of a withdrawn study unless the operator does. Returns as `enforce_denial` does."""
-    accepted = await await_withdrawal(site, approval_id, OPERATOR_SECONDS)
+async def enforce_withdrawal(site: Site) -> str | None:
+    """Stop the scripts of withdrawn studies unless the operator does. Returns as `enforce_denial` does."""
+    accepted = await await_withdrawal(site, OPERATOR_SECONDS)
     remedies = [await site.stop_script(job) for job in accepted]
     return "; and ".join(filter(None, remedies)) if accepted else None
 
 
 async def _await_jobs(
-    site: Site, approval_id: str, is_done: Callable[[list[StoredJob]], bool], seconds: float
+    site: Site, approval_ids: set[str], is_done: Callable[[list[StoredJob]], bool], seconds: float
 ) -> list[StoredJob]:
-    """Return the jobs that may run under an approval, once `is_done` holds for them or the time has passed."""
+    """Return the jobs that may run under some approvals, once `is_done` holds for them or the time has passed."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
-        jobs = [job async for job in site.list_jobs() if job.study_approval == approval_id and not _is_at_rest(job)]
+        jobs = [job async for job in site.list_jobs() if job.study_approval in approval_ids and not _is_at_rest(job)]
         if is_done(jobs) or loop.time() >= deadline:
             return jobs
         await asyncio.sleep(_POLL_SECONDS)

@@ -33,7 +33,7 @@ def prepare_draw(field: Field, missing: markers.Markers, random: Generator, *, i
     elif field.type in DATE_TYPES:
         propose = _prepare_dates(field, random)
     else:
-        propose = _prepare_text(field.constraints, random)
+        propose = _prepare_text(field.constraints, random, is_key=is_key)
 
     def draw() -> str:
         for _ in range(_TRIES):
@@ -124,14 +124,17 @@ def _find_steps(rules: Constraints, to_steps: Callable[[Any], Decimal], usual: r
     return steps
 
 
-def _prepare_text(rules: Constraints, random: Generator) -> Draw:
+def _prepare_text(rules: Constraints, random: Generator, *, is_key: bool) -> Draw:
     least = rules.min_length or 0
     if least > MOST_CHARACTERS:
         raise ValueError(f'"minLength" is {least}, expected at most {MOST_CHARACTERS} for mock rows')
     if rules.pattern is not None:
         return TextSampler(rules.pattern, min(least + 8, rules.max_length or MOST_CHARACTERS), random).draw
     length = min(max(least, 10), rules.max_length or MOST_CHARACTERS)
-    return lambda: random.integers(ord("a"), ord("z") + 1, length, dtype="uint8").tobytes().decode()
+    first, last = (
+        ("1", "9") if is_key and length >= 10 else ("a", "z")
+    )  # IDs are often digits, which scripts read as numbers
+    return lambda: random.integers(ord(first), ord(last) + 1, length, dtype="uint8").tobytes().decode()
 
 
 def _write(field: Field, value: Any) -> str:

@@ -31,7 +31,7 @@ class NoProposalError(Exception):
 
 @dataclass(frozen=True)
 class Proposal:
-    """An approval that lacks only the person. digest: of all that they are shown. earlier: how the last one ended."""
+    """An approval that lacks only the person. digest: of all that they are shown. earlier: the state of the last one."""
 
     approval: StudyApproval
     digest: str
@@ -76,6 +76,8 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
     """Return the approval of the study that a job stands for. Raises NoProposalError and UnreadableError."""
     spec = job.spec
     undecided = decide_without_person(job, policy, now)
+    if spec.scope and not job.condition("Accepted"):
+        raise NoProposalError("the site has not checked it yet; to decide on its whole study, open it again shortly")
     if not (spec.study and spec.scope and _is_waiting(job) and undecided.rule):
         raise NoProposalError("")
     if undecided.rule.study_approval == "Forbid":
@@ -107,9 +109,15 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
     )
     if register.add(approval) is None:
         raise NoProposalError("the site has no room for this study; withdraw another one")
-    # Also one that does not cover the job: an edit must not hide a colleague's withdrawal.
-    namesakes = [each for each in register.approvals if each.title == approval.title]
-    return Proposal(approval, digest, namesakes[-1].explain_closure(now) if namesakes else "")
+    return Proposal(approval, digest, _describe_last(register.list_versions(approval), now))
+
+
+def _describe_last(versions: Sequence[StudyApproval], now: datetime) -> str:
+    """Return what became of a study's last approval, so that an edit of the job cannot hide a withdrawal."""
+    if not versions:
+        return ""
+    last = versions[-1]
+    return last.explain_closure(now) or f"stays in force, with {last.max_jobs - len(last.jobs)} of its jobs unused"
 
 
 def group_by_study(

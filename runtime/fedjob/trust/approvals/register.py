@@ -71,6 +71,11 @@ class StudyApproval(_Stored):
         except ValidationError:
             return None
 
+    @property
+    def team(self) -> str:
+        """The namespace of its jobs at the hub."""
+        return self.spec.job.namespace if self.spec else ""
+
     def find_state(self, now: datetime) -> State:
         """Return whether the approval is in force."""
         if self.withdrawal is not None:
@@ -123,9 +128,16 @@ class Register:
         """Return the register in which a job has used one place of an approval."""
         return self._update(approval, jobs=(*approval.jobs, mark(job)))
 
+    def list_versions(self, approval: StudyApproval) -> list[StudyApproval]:
+        """Return the approvals of the same title and team. To a person, they are one study."""
+        return [each for each in self.approvals if (each.title, each.team) == (approval.title, approval.team)]
+
     def withdraw(self, approval: StudyApproval, withdrawal: Withdrawal) -> Register:
-        """Return the register in which an approval has ended."""
-        return self._update(approval, withdrawal=withdrawal)
+        """Return the register in which all versions of a study have ended."""
+        register = self
+        for each in self.list_versions(approval):
+            register = register._update(each, withdrawal=each.withdrawal or withdrawal)
+        return register
 
     def to_patch(self) -> dict[str, Any]:
         """Return the change of the ConfigMap, which applies only to the version that was read."""

@@ -66,11 +66,15 @@ def explain_exclusion(spec: SiteJobSpec) -> str:
     """Return why an assignment with a scope cannot stand for its study; "" if it can."""
     if not is_pinned(pin_image(spec).trainer.image):
         return "its image has no digest, so the software could change between jobs"
+    outside = list_undeclared(spec)
+    return f"its {outside[0]} is outside the values that the study declares" if outside else ""
+
+
+def list_undeclared(spec: SiteJobSpec) -> list[str]:
+    """Return the fields in which an assignment has a value that its own study does not allow."""
     values = read_values(spec)
-    for variation in _list_variations(spec):
-        if variation.field in values and not allows(variation, values[variation.field]):
-            return f"its {variation.field} is outside the values that the study declares"
-    return ""
+    present = (each for each in _list_variations(spec) if each.field in values)
+    return [each.field for each in present if not allows(each, values[each.field])]
 
 
 def is_pinned(image: str) -> bool:

@@ -156,6 +156,8 @@ def test_submit_declares_a_series_and_a_moved_tag_needs_a_new_approval(site, sha
         until("the first four", lambda: set(map(site.reason, series)) == {"Accepted"})
         assert until("the added job", lambda: site.reason("digits-seed-2")) == "NeedsApproval"
 
+        narrow = "--set=study={title: Short, scope: {maxJobs: 2, vary: [{field: workflow.rounds, min: 1, max: 2}]}}"
+        assert "digits has a workflow.rounds outside spec.study.scope" in submit(narrow)
         declared = "--set=study={title: Open, scope: {maxJobs: 9}}"
         submit(declared, "--set=metadata.name=before")
         until("a verdict", lambda: site.reason("before"))
