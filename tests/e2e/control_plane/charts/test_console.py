@@ -32,10 +32,14 @@ def test_one_value_installs_a_console_with_only_the_permissions_of_its_pages(
     assert (group in getattr(settings, *access), settings.certificate_file) == (True, None)
     assert one(objects, "Ingress")["spec"]["tls"] == [{"hosts": ["fedjob.example.org"], "secretName": "tls"}]
     granted = {
-        (kind, verb) for rule in one(objects, "Role")["rules"] for kind in rule["resources"] for verb in rule["verbs"]
+        (kind, verb, *rule.get("resourceNames", ()))
+        for rule in one(objects, "Role")["rules"]
+        for kind in rule["resources"]
+        for verb in rule["verbs"]
     }
-    assert {each for each in granted if each[1] not in ("get", "list", "watch")} <= {("sitejobs", "patch")}
-    assert not {kind for kind, _ in granted} & {"secrets", "pods"}
+    decisions = {("sitejobs", "patch"), ("configmaps", "patch", "fj-studies")} if model is SiteConsole else set()
+    assert {each for each in granted if each[1] not in ("get", "list", "watch")} == decisions
+    assert not {kind for kind, *_ in granted} & {"secrets", "pods"}
 
 
 @pytest.mark.parametrize(

@@ -135,6 +135,7 @@ def test_the_example_approves_a_signed_job_of_its_register_and_no_other(
         "deep": {"a": [2.0, None], "b": {}},
     }
     document["spec"]["workflow"] = {"type": "Custom", "rounds": 1, "quorum": 1, "file": "net.py", "customOptions": options}  # fmt: skip
+    document["spec"]["startWhen"] = "Quorum"  # the second site never decides
     document["spec"]["trainer"]["resources"] = {"limits": {"cpu": 1, "memory": "1024Mi"}}
     document["spec"]["model"] = {"exchange": {"params": "Diff", "filters": [{"clip": 1.0}], "include": ["z*", "a*"]}}
     document["spec"]["sites"] = [
