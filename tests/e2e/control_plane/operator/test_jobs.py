@@ -324,7 +324,7 @@ def test_a_site_with_rejected_pods_reports_the_api_servers_error(
 def test_a_site_with_a_missing_namespace_does_not_block_the_others(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any, namespace: str
 ) -> None:
-    """Its SiteJob cannot be created. The server and the other site start, and the status has the API server's error."""
+    """Its SiteJob cannot be created. The status has the API server's error, and the job can start without it."""
     lost, _ = sites_of(namespace)
     admin.delete(names.FEDERATED_SITE, SYSTEM, lost)
     spec = {"approved": True, "allowedNamespaces": [namespace], "local": {"namespace": "not-there"}}
@@ -332,12 +332,15 @@ def test_a_site_with_a_missing_namespace_does_not_block_the_others(
     admin.create(names.FEDERATED_SITE, SYSTEM, lost, spec=spec)
     start_operator()
     job = submit(workflow={"type": "FedAvg", "rounds": 3, "quorum": 1})
-    kubelet.run(SERVER, 1)
-    job.wait("ServerReady", "True", "Ready")
-    kubelet.run(CLIENT, 1)
 
     def told() -> bool:
         site: dict[str, Any] = next((entry for entry in job.status.get("sites") or () if entry["name"] == lost), {})
         return site.get("reason") == "Forbidden" and "not-there" in site["message"]
 
+    until("the site's reason", told)
+    job.wait("Admitted", "False", "WaitingForDecisions")
+    admin.patch(names.FEDERATED_JOB, namespace, job.name, {"spec": {"startWhen": "Quorum"}})
+    kubelet.run(SERVER, 1)
+    job.wait("ServerReady", "True", "Ready")
+    kubelet.run(CLIENT, 1)
     until("the site's reason", told)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -117,10 +118,12 @@ def test_reports_are_limited_in_rate_size_and_age(
         other.setattr(hub_reporter, "body", lambda _: b'{"x": "' + b"x" * MAX_BYTES + b'"}')
         with pytest.raises((ValueError, ConnectionError)):
             push(where, folder, status_of(job))
-    report = status_of(job, attempt=2)  # no call of the API server between the two reports
-    push(where, folder, replace(report, sites=(SiteStatus("a", message="x" * MAX_BYTES),)))
-    with pytest.raises(ConnectionError, match="429"):
-        push(where, folder, report)
+    report = replace(status_of(job, attempt=2), sites=(SiteStatus("a", message="x" * MAX_BYTES),))
+    with ThreadPoolExecutor() as pool:  # together, as a busy hub may take over a second to answer the first
+        pushes = [pool.submit(push, where, folder, report) for _ in range(2)]
+    [refusal] = filter(None, (each.exception() for each in pushes))
+    assert isinstance(refusal, ConnectionError)
+    assert "429" in str(refusal)
 
     def stale() -> bool:
         try:
