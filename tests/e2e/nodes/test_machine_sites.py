@@ -222,7 +222,9 @@ def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_re
         until("the relays to end", lambda: not any(site.host.find_processes(SUPERVISOR) for site in sites))
         for site in sites:
             site.start_service()
-        job.wait("to learn of both denials", lambda: all("consent" in str(each) for each in job.raw["status"]["sites"]))
+        # The first denial that arrives fails the job, whose status may then never show the second.
+        until("the hub to learn of a denial", lambda: "consent" in str(job.raw["status"]["sites"]), 120)
+        until("both confirmations", lambda: all("not confirmed" not in str(site.read_status()) for site in sites), 120)
         assert [site.count_starts(job, 0) for site in sites] == [2, 2]
         assert [each.get("restarts", 0) for each in job.raw["status"]["sites"]] == [0, 0]
 
