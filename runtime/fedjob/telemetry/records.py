@@ -253,10 +253,55 @@ class Difference:
 
 @dataclass(frozen=True)
 class Comparison:
-    """The result of comparing the sites' data. skipped: why there was no comparison, as a sentence; else ""."""
+    """The result of comparing the sites' data. skipped: why there was no comparison, as a sentence; else "".
+
+    columns, sites: that were compared; empty if the workflow does not say. gaps: what was not compared, as sentences.
+    """
 
     differences: tuple[Difference, ...] = ()
     skipped: str = ""
+    columns: tuple[str, ...] = ()
+    sites: tuple[str, ...] = ()
+    gaps: str = ""
+
+
+@dataclass(frozen=True)
+class Estimate:
+    """The effect of a predictor, or of one of its categories. A reference category has no numbers.
+
+    term: the name of its coefficient. value, low, high: the ratio or the coefficient, with its confidence interval.
+    """
+
+    term: str
+    predictor: str
+    category: str = ""
+    value: float | None = None
+    low: float | None = None
+    high: float | None = None
+    p: float | None = None
+
+
+@dataclass(frozen=True)
+class Estimates:
+    """A fitted model, as a paper reports it. Its coefficients are in the `Table` of the same title.
+
+    ratio: OR, RR or HR; "" if the effects are coefficients. effects: without the intercept. rows: number of those in
+    the fit. events: None if the outcome has none, or if their number is suppressed. sites: whose rows are in the fit.
+    omitted: the job's other sites, and why. note: sentences on the method and on incomplete rows.
+    covariance: of the coefficients, in the order of `terms`; empty if it is withheld, for the reason in the note.
+    """
+
+    title: str
+    ratio: str = ""
+    confidence: float = 0.95
+    effects: tuple[Estimate, ...] = ()
+    rows: int = 0
+    events: int | None = None
+    sites: tuple[str, ...] = ()
+    omitted: tuple[Missing, ...] = ()
+    note: str = ""
+    terms: tuple[str, ...] = ()
+    covariance: tuple[tuple[float, ...], ...] = ()
 
 
 @dataclass(frozen=True)
@@ -273,6 +318,7 @@ class Details:
     comparison: of the sites' data, if the round has one. site_metrics: that the server has computed from each site's
     sums; the history has them in `RoundRecord.sites`. changed_rows: sites whose rows differ from those of their last
     round, if the workflow can tell. own_models: each site has scored a model of its own, and there is no global one.
+    estimates: of a fitted statistical model, for the report's table and forest plot.
     """
 
     leader: str = ""
@@ -291,6 +337,7 @@ class Details:
     site_metrics: Mapping[str, Metrics] = field(default_factory=dict)
     changed_rows: tuple[str, ...] = ()
     own_models: bool = False
+    estimates: Estimates | None = None
 
 
 @dataclass(frozen=True)

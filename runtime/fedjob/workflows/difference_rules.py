@@ -49,6 +49,11 @@ def odd_sites(profiles: Profiles) -> Iterator[Finding]:
         left = {site: own for site, own in left.items() if site not in named and own.count >= _FEWEST}
 
 
+def is_comparable(profile: Profile) -> bool:
+    """Return whether enough is known of a site's column for the rules to find an error in it."""
+    return profile.count >= _FEWEST and not math.isnan(profile.mean)
+
+
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
     """Return two sides whose z-scores are opposite, or no sites. The first is smaller, unless there is no majority."""
     z_scores = {site: np.ravel(own) for site, own in sorted(effects.items())}

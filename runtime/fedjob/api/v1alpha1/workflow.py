@@ -43,6 +43,13 @@ class FewestSites(NamedTuple):
     cause: str
 
 
+class Threshold(NamedTuple):
+    """The fewest rows behind any figure. is_pooled: the server applies it to all rows, and no site to its own."""
+
+    min_count: int
+    is_pooled: bool
+
+
 class Workflow(Part):
     """Fields common to all workflows: the number of rounds, and when a round counts. Subclasses fix `type`."""
 
@@ -120,6 +127,10 @@ class Workflow(Part):
         Override it if an aggregate can leave out results. results: the fewest of a round. sites: of the job.
         """
         return results
+
+    def find_threshold(self) -> Threshold | None:
+        """Return the threshold of a workflow with the options minCount and thresholds; None for any other."""
+        return None
 
     def describe_disclosure(self) -> Disclosure:
         """Return what the approval page says about this workflow. Override it if `sites_send` does not tell all."""

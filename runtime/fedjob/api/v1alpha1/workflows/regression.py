@@ -10,7 +10,7 @@ from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
-from fedjob.api.v1alpha1.workflows.statistics import Category, ColumnName, repeated_categories
+from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, repeated_categories
 
 Family = Literal["Linear", "Logistic", "Poisson"]
 

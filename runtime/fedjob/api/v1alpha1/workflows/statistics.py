@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from typing import Annotated, Literal
-from unicodedata import normalize
 
 from pydantic import Field
 
@@ -10,14 +9,11 @@ from fedjob.api.limits import TABLE_ONE_CELLS
 from fedjob.api.v1alpha1.disclosure import Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
-from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
+from fedjob.api.v1alpha1.workflow import FewestSites, Threshold, Workflow
+from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, ThresholdOptions, repeated_categories
 from fedjob.base.text.formatting import plural
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
-ColumnName = Annotated[
-    str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="a column name on one line")
-]
-Category = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="text on one line")]
 
 
 class Feature(Part):
@@ -63,13 +59,7 @@ class GroupBy(Part):
         yield from repeated_categories(self.categories)
 
 
-def repeated_categories(categories: tuple[str, ...]) -> Iterator[Broken]:
-    """Yield the broken rule if two categories are the same text, in any Unicode form."""
-    if len({normalize("NFC", category) for category in categories}) < len(categories):
-        yield Broken(("categories",), categories, "each category once")
-
-
-class StatisticsOptions(Part):
+class StatisticsOptions(ThresholdOptions):
     """What to compute, and what stays at a site. The largest result fits in the header of a message."""
 
     features: tuple[Feature, ...] = Field(
@@ -154,6 +144,10 @@ class Statistics(Workflow):
             cause = "workflow.options.features: without low and high, sites get a range that can be one site's"
             return FewestSites(1, cause)
         return results
+
+    def find_threshold(self) -> Threshold:
+        """See `Workflow.find_threshold`."""
+        return Threshold(self.options.min_count, self.options.is_pooled)
 
     def describe_disclosure(self) -> Disclosure:
         """See `Workflow.describe_disclosure`."""

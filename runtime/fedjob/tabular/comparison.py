@@ -1,0 +1,80 @@
+"""The comparison of the sites in statistics and regression, with a record of what it covers.  PURE"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from ..base.text.formatting import names_text
+from ..telemetry.records import Comparison, Difference
+from ..workflows import site_differences
+from ..workflows.difference_rules import is_comparable
+from ..workflows.peers import ServerPeers
+from ..workflows.profiles import Profile
+
+Columns = Mapping[str, Mapping[str, Profile]]  # by column and site
+SAME_ROWS: Final = "SameRows"
+_MOST_NAMES: Final = 8
+
+
+def profile_categories(
+    name: str, categories: Sequence[str], counts: Sequence[int | None], total: int, missing: int = 0
+) -> dict[str, Profile]:
+    """Return a site's categorical column as columns of 0 and 1: one for two categories, else one for each.
+
+    counts: None where one is suppressed. total: of all categories.
+    """
+    if len(categories) == 2:
+        return {name: profile_indicator(counts[1], total, missing)}
+    pairs = zip(categories, counts, strict=True)
+    return {f"{name} = {category}": profile_indicator(count, total, missing) for category, count in pairs}
+
+
+def profile_indicator(ones: int | None, total: int, missing: int = 0) -> Profile:
+    """Return the profile of a column of 0 and 1. ones: None if their number is suppressed."""
+    if ones is None or not total:
+        return Profile(total, missing=missing)
+    share = ones / total
+    return Profile(total, share, math.sqrt(share * (1 - share)), missing, min(share, 1 - share))
+
+
+def find_copies(fingerprints: Mapping[str, Hashable]) -> list[Difference]:
+    """Return the groups of sites with the same rows. fingerprints: by site; chance must not make two of them equal."""
+    groups = defaultdict(list)
+    for site, fingerprint in sorted(fingerprints.items()):
+        groups[fingerprint].append(site)
+    return [_describe_copies(sites) for sites in groups.values() if len(sites) > 1]
+
+
+def publish(peers: ServerPeers, columns: Columns, sites: Sequence[str], further: Sequence[Difference]) -> Comparison:
+    """Compare the sites of a result, warn of their differences, and return the record. further: found otherwise."""
+    found = [*further, *site_differences.compare_table(columns)]
+    distinct = {(each.column, each.kind, each.sites): each for each in found}
+    comparison = site_differences.publish(peers, list(distinct.values()))
+
+    usable = {name: {site for site, own in each.items() if is_comparable(own)} for name, each in columns.items()}
+    compared = {name: members for name, members in usable.items() if len(members) > 1}
+    if not compared:
+        return replace(comparison, skipped="The sites' data is not compared: too few sites have sent enough figures.")
+    members = sorted(set().union(*compared.values()))
+    gaps = [site for site in sites if site not in members]
+    gaps += [repr(name) for name in columns if name not in compared]
+    for name, own in compared.items():
+        if lacking := [site for site in members if site not in own]:
+            gaps.append(f"{name!r} (at {names_text(lacking)})")
+    text = f"Not compared, for lack of figures: {names_text(gaps, _MOST_NAMES)}." if gaps else ""
+    return replace(comparison, columns=tuple(compared), sites=tuple(members), gaps=text)
+
+
+def publish_masked(peers: ServerPeers, *, are_copies: bool) -> Comparison:
+    """Return the record under masks, which show only whether all sites have the same rows, and warn if they do."""
+    differences = [_describe_copies(sorted(peers.clients))] if are_copies else []
+    return replace(site_differences.publish(peers, differences), skipped=site_differences.MASKED)
+
+
+def _describe_copies(sites: Sequence[str]) -> Difference:
+    what = f"{names_text(sites, _MOST_NAMES)} have the same rows, so each row counts {len(sites)} times"
+    return Difference("all columns", SAME_ROWS, tuple(sites), f"{what}; give each site its own data")
