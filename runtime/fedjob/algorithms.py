@@ -13,10 +13,10 @@ from .api.v1alpha1.workflows.custom import FileWorkflow
 from .base.sibling_files import Read, find_siblings
 from .tabular.boosted_trees import tasks as boosting_tasks
 from .tabular.boosted_trees.server import algorithm as boosted_trees
-from .tabular.regression import tasks as regression_tasks
 from .tabular.regression.server import algorithm as regression
 from .tabular.statistics import server as statistics
 from .tabular.statistics.site_tables import select_site_tables
+from .tabular.sums import tasks as sum_tasks
 from .workflows import (
     alone,
     centered_clipping,
@@ -86,7 +86,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         regression.State,
         regression.start,
         regression.server,
-        regression_tasks.TASK_KINDS,
+        sum_tasks.TASK_KINDS,
         masked=partial(regression.server, masked=True),
         site_tables=regression.select_site_tables,
     ),

@@ -14,6 +14,7 @@ from . import difference_rules as rules
 from .peers import ServerPeers
 from .profiles import Profile
 
+MASKED = "The sites' data is not compared: with secure aggregation, the server sees only sums over all sites."
 _REASON = "SitesDiffer"
 _CHECK_SPREAD = "check the unit, and look for outliers and codes for missing values"
 _PROBLEMS = {

@@ -1,13 +1,13 @@
 """Models that cannot be estimated, and sums that a site does not send."""
 
 import itertools
-from dataclasses import replace
+import json
 from unittest import mock
 
 import pytest
 
 from fedjob.errors import JobFailed
-from fedjob.tabular.regression.server.cohort import Cohort
+from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Faults
 from harness.regression import PREDICTORS, SMOKING, assert_pooled, describe_model, hospitals, run, table_of
 
@@ -120,8 +120,8 @@ def test_rows_that_change_during_the_fit_give_no_result():
     ],
 )
 def test_a_site_answers_only_what_its_own_job_asks(change, said):
-    def total(cohort, request, count, real=Cohort.total):
-        return real(cohort, replace(request, **change), count)
+    def add_up(cohort, request, count, real=Cohort.add_up, **more):
+        return real(cohort, json.dumps(json.loads(request) | change).encode(), count, **more)
 
-    with mock.patch.object(Cohort, "total", total):
+    with mock.patch.object(Cohort, "add_up", add_up):
         assert said in fail(hospitals("Linear"), describe_model("Linear"))

@@ -8,8 +8,8 @@ import pandas as pd
 import pytest
 from scipy import stats
 
-from fedjob.tabular.regression import fixed_point
 from fedjob.tabular.regression.server import student_t
+from fedjob.tabular.sums import digits
 from fedjob.telemetry.records import Table
 from fedjob.telemetry.table_csv import write_csv
 from fedjob.testing import Crash, Faults
@@ -105,10 +105,10 @@ def test_students_t_is_that_of_scipy(freedom):
 
 def test_sums_of_digits_are_exact():
     parts = [np.array([1e60, -3.5, 1e-50]), np.array([1.0, 1.25, 0]), np.array([-1e60, 0, 1e-50])]
-    assert fixed_point.decode(sum(map(fixed_point.encode, parts))).tolist() == [1.0, -2.25, 2e-50]
+    assert digits.decode(sum(map(digits.encode, parts))).tolist() == [1.0, -2.25, 2e-50]
     for value in (np.nan, np.inf, 1e80):
         with pytest.raises(ValueError, match="out of range"):
-            fixed_point.encode(np.array([value]))
+            digits.encode(np.array([value]))
 
 
 def test_in_a_csv_file_text_stays_text_and_numbers_keep_their_digits():

@@ -75,7 +75,7 @@ def total(sites: Sites, kind, request, model):
 
 
 def without_d(sites, model):
-    del sites.present["d"]
+    del sites.introductions["d"]
     sites._quorum = 3
     total(sites, HISTOGRAM, ROOT, model)
 

@@ -155,7 +155,7 @@ def arriving_late(monkeypatch):
     """A function that returns the result of a job whose site d, with these arguments, misses the first round."""
 
     def answer(site, task, real=BoostingSite.answer):
-        if (site._config.site, task.round) == ("d", 0):
+        if (site.config.site, task.round) == ("d", 0):
             raise PeerFailed("d", "Declined", "not ready")
         return real(site, task)
 
@@ -223,11 +223,11 @@ def test_sums_that_come_with_the_roll_call_save_two_requests_and_change_nothing(
     asked = []
 
     def answer(site, task, real=BoostingSite.answer):
-        asked.append((site._config.site, task.round, task.kind))
+        asked.append((site.config.site, task.round, task.kind))
         return real(site, task)
 
     def first_sums(site, task, request, real=BoostingSite._first_sums):
-        return {} if site._config.site in earlier_release else real(site, task, request)
+        return {} if site.config.site in earlier_release else real(site, task, request)
 
     monkeypatch.setattr(BoostingSite, "answer", answer)
     monkeypatch.setattr(BoostingSite, "_first_sums", first_sums)

@@ -14,7 +14,7 @@ from ...model.task_kinds import EVALUATE, FOR_SCRIPTS, OFFER, SUBMIT, SUMMARIZE,
 from ...privacy.secure_aggregation.tasks import MASK, OPEN, SCORES
 from ...privacy.secure_aggregation.tasks import task_kinds as masked_kinds
 from ...tabular.boosted_trees import tasks as boosting_tasks
-from ...tabular.regression import tasks as regression_tasks
+from ...tabular.sums import tasks as sum_tasks
 from ...workflows import fedavg
 from ...workflows.decentralized.holding import COLLECT, RELAY
 
@@ -51,7 +51,7 @@ _OF_KIND = {
     SUBMIT.name: Purpose.LOCAL_MODEL,
     SUMMARIZE.name: Purpose.STATISTICS,
     **dict.fromkeys(boosting_tasks.TASK_KINDS, Purpose.HISTOGRAMS),
-    **dict.fromkeys(regression_tasks.TASK_KINDS, Purpose.STATISTICS),
+    **dict.fromkeys(sum_tasks.TASK_KINDS, Purpose.STATISTICS),
     MASK.name: Purpose.MASKED_UPDATE,
     OPEN.name: Purpose.SHARES,
     SCORES.name: Purpose.MASKED_SCORES,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from ...tensors.tree import Block
+from ..sums.digits import read_integer, write_integers
 
 DIGITS = 16  # of a sum, with 32 bits each
 _MANTISSA = 24  # bits of a value that count, so that float64 adds 2²⁹ of them exactly
@@ -17,11 +18,9 @@ def exact_sum(values: Block) -> Block:
     places = np.maximum(exponents - _LEAST_EXPONENT + 1, 0)
     sums = np.bincount(places, np.rint(mantissas * 2**_MANTISSA))[1:]
     total = sum(int(sums[place]) << place for place in np.flatnonzero(sums).tolist())
-    return np.frombuffer(total.to_bytes(4 * DIGITS, "little", signed=True), np.uint32).astype(np.int64)
+    return write_integers([total], DIGITS)
 
 
 def value_of(digits: Block) -> float:
     """Return the number that the sum of several results of `exact_sum` stands for."""
-    half = 1 << (32 * DIGITS - 1)
-    total = sum(int(digit) << 32 * place for place, digit in enumerate(digits))
-    return ((total + half) % (2 * half) - half) / (1 << _MANTISSA - _LEAST_EXPONENT)
+    return read_integer(digits.tolist()) / (1 << _MANTISSA - _LEAST_EXPONENT)

@@ -12,25 +12,25 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache, partial
+from functools import partial
 from typing import Annotated
 
 import numpy as np
 from pydantic import Field
+from typing_extensions import override
 
 from ...api.limits import CARD_BYTES, TREE_FEATURES
-from ...api.result import Absence
 from ...base.text.formatting import round_text
-from ...errors import JobFailed
 from ...model.header import Header
 from ...model.task_kinds import TaskKind, table
-from ...privacy.secure_aggregation import secure_sum
 from ...privacy.secure_aggregation.roster import read, to_json
 from ...telemetry import scores
-from ...tensors.tree import Block, LazyTree, Tree
+from ...tensors.tree import Block, Tree
 from ...workflows.encodings import Encoding, OpaqueBytes, bytes_in
-from ...workflows.peers import Message, ServerPeers
-from ...workflows.requests import ANSWER, TRIES, BeginAgain, Requester
+from ...workflows.peers import ServerPeers
+from ...workflows.requests import ANSWER
+from ..sums.cohort import SAME_ROWS_REMEDY, BeginAgain, Cohort, Query
+from ..sums.tasks import encoding, read_answer, write_answer
 from .ensemble import Ensemble
 from .exact_sums import DIGITS
 from .growth import Path
@@ -45,7 +45,6 @@ HISTOGRAM = TaskKind("Histogram", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
 NAME_LENGTH = 128
 _NAMED, _COUNTS = len(TOTALS) * DIGITS, math.prod(scores.SHAPE)  # the two parts of `Rows.totals`
-encoding = lru_cache(maxsize=64)(secure_sum.encoding)  # trees repeat a few sizes
 Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
 Exponent = Annotated[int, Field(ge=-400, le=400)]
 
@@ -87,24 +86,21 @@ def are_counts(sums: Block) -> bool:
     return bool(((sums >= 0) & (sums < 1 << 40)).all())
 
 
-class Sites:
-    """The sites of one round. quorum: the fewest with which it counts.
+class Sites(Cohort):
+    """The sites of one round of boosted trees. checksums: as last seen, in any round.
 
-    checksums: of each site's rows, as last seen; under masks only their sum, by "". Each sum begins with one.
     rows: the number of each present site's training rows; 1 with secure aggregation.
     """
 
     def __init__(
         self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool
     ) -> None:
-        self._peers, self._round, self._quorum, self.masked = peers, number, quorum, masked
-        self._requester = Requester(peers, masked, self._leave_out)
+        super().__init__(peers, number, quorum, masked=masked)
         self.checksums = dict(checksums)
         self.present: dict[str, Columns] = {}
         self.rows: dict[str, int] = {}
         self._kept: dict[tuple[str, Request, tuple[str, ...]], dict[str, Block]] = {}  # since the roll call
-        self._sent_ahead: dict[tuple[str, str, Request], Callable[[], Block | None]] = {}  # by site, kind and request
-        self._left_out: set[str] = set()
+        self._sent_ahead: dict[tuple[TaskKind, Request], dict[str, Callable[[], Block | None]]] = {}
         self._summed = False  # since the roll call
 
     def call_roll(self, model: Ensemble | None, *, final: bool, exponents: Sequence[int] = ()) -> None:
@@ -124,23 +120,23 @@ class Sites:
             encodings[FIRST_SUMS] = encoding(
                 1 + _NAMED + 2 * model.outputs * len(model.cuts) * (model.cuts.shape[1] + 1)
             )
-        task = Message(COLUMNS.name, self._round, parts, encodings=encodings)
-        answers = self._ask([site for site in self._peers.clients if site not in self._left_out], task, request, model)
+        answers = self.ask_everyone(replace(_query(COLUMNS, request, model), parts=parts), encodings)
         self.present = {site: read(Columns, bytes_in(each.parts[ANSWER])) for site, each in answers.items()}
+        self.introductions = {site: told.introduction for site, told in self.present.items()}
         self.rows = {site: int(each.num_examples) for site, each in answers.items()}
         self._summed, self._kept, self._sent_ahead = False, {}, {}
         for site, answer in answers.items():
             if model is not None and request.paths and FIRST_SUMS in answer.parts:
                 loss = Request(model.digest, metrics=self.present[site].metrics)
                 size = totals_size(model.objective, metrics=loss.metrics)
-                self._sent_ahead[site, LOSS.name, loss] = partial(_totals_in, answer.parts, size)
-                self._sent_ahead[site, HISTOGRAM.name, request] = partial(_roots_in, answer.parts)
+                self._sent_ahead.setdefault((LOSS, loss), {})[site] = partial(_totals_in, answer.parts, size)
+                self._sent_ahead.setdefault((HISTOGRAM, request), {})[site] = partial(_roots_in, answer.parts)
 
     def total(
         self, kind: TaskKind, request: Request, model: Ensemble, shape: Sequence[int], is_valid: Callable[[Block], bool]
     ) -> Block:
         """Return the sum of the answers of all present sites. Raises BeginAgain and JobFailed."""
-        sites = tuple(self.present)
+        sites = self.sites
         kept = self._kept.get((kind.name, replace(request, model=model.digest), sites))
         answers = kept.items() if kept else self._checked(kind, request, model, shape, is_valid, sites)
         found = np.zeros(shape, np.int64)
@@ -161,7 +157,7 @@ class Sites:
 
         of: some present sites; default: all. Raises BeginAgain and JobFailed.
         """
-        sites = tuple(of or self.present)
+        sites = tuple(of or self.sites)
         if (key := (kind.name, replace(request, model=model.digest), sites)) not in self._kept:
             self._kept[key] = dict(self._checked(kind, request, model, shape, is_valid, sites))
         return self._kept[key]
@@ -176,103 +172,46 @@ class Sites:
         sites: Sequence[str],
     ) -> Iterator[tuple[str, Block]]:
         """Yield the items of `sums`, one in memory at a time."""
-        introductions = {site: told.introduction for site, told in self.present.items()}
-        parts = {secure_sum.ROSTER: secure_sum.roster_part(introductions)} if self.masked else {}
-        task = Message(kind.name, self._round, parts, encodings={ANSWER: encoding(1 + math.prod(shape))})
         request = replace(request, model=model.digest)
-        lacking = [site for site in sites if (site, kind.name, request) not in self._sent_ahead]
-        answers = self._ask(lacking, task, request, model) if lacking else {}
-        if len(answers) < len(lacking):
-            raise BeginAgain
-        for site in [""] if self.masked else sorted(sites):
-            if self.masked:
-                found = secure_sum.total([answers[member].parts[ANSWER] for member in sites])
-            elif site in answers:
-                found = _integers_in(answers[site].parts[ANSWER])
-            else:
-                found = self._sent_ahead[site, kind.name, request]()
-            if found is None or not is_valid(found[1:].reshape(shape)):
-                self._refuse(site, f"its answer to {kind.name} is no sum over rows")
-            else:
-                self._compare(site, int(found[0]))
-                yield site, found[1:].reshape(shape)
+        sent_ahead = self._sent_ahead.get((kind, request))
+        yield from self.collect(_query(kind, request, model), shape, is_valid, sites, sent_ahead)
         self._summed = True
 
-    def _ask(self, sites: Sequence[str], task: Message, request: Request, model: Ensemble | None) -> dict[str, Message]:
-        """Return the answers by site, in name order, and leave the other sites out. Raises BeginAgain, JobFailed."""
-        unasked = 0 if task.kind == COLUMNS.name else len(self.present) - len(sites)
-        quorum = self._quorum - unasked if self._quorum else None
-        answers, evading = self._requester.ask(
-            sites, task, to_json(vars(request)), quorum, lambda: {MODEL: model.tensors()} if model else {}
-        )
-        if evading:
-            self._refuse(evading[0], f"it has not answered {task.kind} in {TRIES} tries")
-        return answers
-
-    def _leave_out(self, site: str, why: Absence) -> None:
-        self._left_out.add(site)
-        self._peers.refuse(site, why)
-
-    def _refuse(self, site: str, why: str) -> None:
-        """Raise BeginAgain, or JobFailed if the round cannot do without the site. site: "" for an unknown one."""
-        where = round_text(self._round)
-        if not site:
-            why = f"one of {', '.join(self.present)} has sent wrong masks or sums"
-            raise JobFailed("SumNotOpened", f"{where}: the masks do not cancel: {why}")
-        self._leave_out(site, Absence("Malformed", why))
-        needs_it = site in self._peers.required or len(self._peers.clients) - len(self._left_out) < self._quorum
-        if needs_it and self._quorum:
-            raise JobFailed("QuorumNotMet", f"{where} cannot do without {site}: {why}")
-        raise BeginAgain
-
-    def _compare(self, site: str, checksum: int) -> None:
+    @override
+    def _handle_changed_rows(self, site: str, checksum: int) -> None:
         """Raise BeginAgain if a site's rows have changed within this tree, and JobFailed if ever under masks."""
-        if self.checksums.setdefault(site, checksum) == checksum:
-            return
-        remedy = "give the script the same rows in every process, for example by seeding its split"
-        if not site:
-            raise JobFailed("DataChanged", f"{round_text(self._round)}: the rows of a site have changed; {remedy}")
+        if self.masked:
+            super()._handle_changed_rows(site, checksum)
         self.checksums[site] = checksum
         what = f"the rows of {site} changed in {round_text(self._round)}, so earlier trees may have seen its validation rows"
-        self._peers.warn("DataChanged", f"{what}; {remedy}")
+        self._peers.warn("DataChanged", f"{what}; {SAME_ROWS_REMEDY}")
         if self._summed:
             raise BeginAgain
 
 
-def part_of(checksum: int, sums: Block) -> Tree:
-    """Return what `secure_sum.part_of` does for a checksum and sums, with only one copy."""
-    integers = np.empty(2 + sums.size, np.int64)
-    integers[:2] = 0, checksum
-    integers[2:].reshape(sums.shape)[...] = sums
-    return LazyTree(encoding(1 + sums.size).layout, lambda _, start, stop: integers[start:stop])
+def _query(kind: TaskKind, request: Request, model: Ensemble | None) -> Query:
+    return Query(kind, to_json(vars(request)), parts_of_retry=lambda: {MODEL: model.tensors()} if model else {})
 
 
 def first_sums(checksum: int, totals: Block, roots: Block) -> dict[str, Tree]:
     """Return the further parts of an answer to the roll call."""
-    parts = {FIRST_SUMS: part_of(checksum, np.concatenate([totals[:_NAMED], roots.ravel()]))}
+    parts = {FIRST_SUMS: write_answer(checksum, np.concatenate([totals[:_NAMED], roots.ravel()]))}
     if totals[_NAMED:].any():
-        parts[SCORES] = part_of(checksum, totals[_NAMED:])
+        parts[SCORES] = write_answer(checksum, totals[_NAMED:])
     return parts
 
 
 def _totals_in(parts: Mapping[str, Tree], size: int) -> Block | None:
     """Return the answer to `Loss`, of this size, from that to the roll call."""
-    first = _integers_in(parts[FIRST_SUMS], 1 + _NAMED)
-    counts = _integers_in(parts[SCORES]) if SCORES in parts else np.zeros(1 + _COUNTS, np.int64)
+    first = read_answer(parts[FIRST_SUMS], 1 + _NAMED)
+    counts = read_answer(parts[SCORES]) if SCORES in parts else np.zeros(1 + _COUNTS, np.int64)
     return None if first is None or counts is None else np.concatenate([first, counts[1 : 1 + size - _NAMED]])
 
 
 def _roots_in(parts: Mapping[str, Tree]) -> Block | None:
     """Return the answer to `Histogram` for the roots, from that to the roll call."""
-    first = _integers_in(parts[FIRST_SUMS])
+    first = read_answer(parts[FIRST_SUMS])
     return None if first is None else np.concatenate([first[:1], first[1 + _NAMED :]])
-
-
-def _integers_in(part: Tree, count: int | None = None) -> Block | None:
-    """Return `secure_sum.total` of a single part, without copying it. count: how many of the first; default: all."""
-    (spec,) = part.layout.specs
-    integers = part.read(spec, 0, spec.count if count is None else 1 + count)
-    return None if integers[0] else integers[1:]
 
 
 def _check_columns(data: bytes, _: Header) -> None:

@@ -3,14 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
-
-from ...model.task_kinds import TaskKind, table
-from ...workflows.requests import ANSWER
-
-ENROL: Final = TaskKind("Enrol", returns=(ANSWER,), stands_for_round=True)  # its answer is the site's key, if any
-SUM: Final = TaskKind("Sum", returns=(ANSWER,), adds_upload=True)
-TASK_KINDS: Final = table(ENROL, SUM)
 
 
 @dataclass(frozen=True)

@@ -5,29 +5,25 @@ The first round also finds the base, and `survey` the cuts. The parent package h
 
 from __future__ import annotations
 
-import contextlib
 import difflib
 import json
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 import numpy as np
 
 from ....api.limits import HISTOGRAM_BYTES
 from ....api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
-from ....base.text.formatting import round_text
 from ....errors import JobFailed
 from ....telemetry.records import Comparison, Details, from_json, to_json
 from ....tensors.tree import Block, Tree
 from ....workflows import site_differences
 from ....workflows.encodings import bytes_in, opaque
 from ....workflows.peers import ServerPeers
-from ....workflows.requests import BeginAgain
 from .. import growth
 from ..ensemble import Ensemble, read_ensemble
 from ..tasks import HISTOGRAM, Request, Sites
@@ -35,11 +31,8 @@ from .scores import ask_totals, score
 from .survey import Findings, Survey, check_bins, find_bins
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 _SHOWN_FEATURES = 30
 _LEAST_BASE = 1e-5  # XGBoost bounds the base of a classifier
-_SPARE_STARTS = 8  # of a round, beyond one for each site that is lost
-_NOT_COMPARED = "The sites' data is not compared: with secure aggregation, the server sees only sums over all sites."
 
 
 @dataclass(frozen=True)
@@ -68,20 +61,12 @@ def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = Fals
     model = read_ensemble(s.model) if s.model else None
     while s.round < w.rounds:
         sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
-        model, s = _until_whole(peers, s.round, partial(_boost, peers, sites, s, model, w.options))
+        model, s = sites.repeat_until_whole(partial(_boost, peers, sites, s, model, w.options))
         yield s
     if s.round == w.rounds and model is not None:
         sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # it cannot fail the job
-        _until_whole(peers, s.round, partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
+        sites.repeat_until_whole(partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
         yield replace(s, round=s.round + 1)
-
-
-def _until_whole(peers: ServerPeers, number: int, work: Callable[[], T]) -> T:
-    """Return the result of a round in which all sums were over the same rows."""
-    for _ in range(starts := len(peers.clients) + _SPARE_STARTS):
-        with contextlib.suppress(BeginAgain):
-            return work()
-    raise JobFailed("DataChanged", f"{round_text(number)} began {starts} times, as sites changed their rows or keys")
 
 
 def _boost(
@@ -141,8 +126,8 @@ def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedT
 def _publish(peers: ServerPeers, sites: Sites, findings: Findings) -> Comparison | None:
     """Warn of what a survey has found, and return its record."""
     if sites.masked:
-        log.info(_NOT_COMPARED)
-        return Comparison(skipped=_NOT_COMPARED)
+        log.info(site_differences.MASKED)
+        return Comparison(skipped=site_differences.MASKED)
     for message in findings.misfits:
         peers.warn("BinsDoNotFit", message)
     return None if findings.differences is None else site_differences.publish(peers, findings.differences)

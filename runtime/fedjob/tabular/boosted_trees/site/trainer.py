@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import logging
-import threading
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+from typing_extensions import override
 
 from ....api.config import SiteConfig
 from ....api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
 from ....base.text.formatting import round_text
-from ....client.outbound.withheld import NOT_ALLOWED
 from ....client.peers.keyring import Keyring
 from ....errors import LocalProtocolError
-from ....privacy.secure_aggregation.roster import read, to_json
-from ....privacy.secure_aggregation.site.secure_sum import NewKey, SumMasker
+from ....privacy.secure_aggregation.roster import to_json
 from ....tensors.tree import Block, Tree
-from ....workflows.encodings import bytes_in, opaque
+from ....workflows.encodings import opaque
 from ....workflows.peers import Message
-from ....workflows.requests import ANSWER, ANSWERED, NEW_KEY, REQUEST, digest_of
-from ...answering import answer_requests, decline_requests, refuse
+from ....workflows.requests import ANSWER
+from ...sums.member import Member, serve
 from .. import cuts, tasks
 from ..ensemble import Ensemble, read_ensemble
 from ..rows import Rows
@@ -32,7 +30,6 @@ if TYPE_CHECKING:
     from ....client.client import Client
 
 _CALL = "train_trees(): "
-_REPEATS = 3  # times the requests that the job needs: a tree begins again when a site is lost
 log = logging.getLogger("fedjob")
 
 
@@ -42,13 +39,11 @@ def take_part(client: Client, features: Any, labels: Any, weights: Any, validati
     if (kind := config.workflow["type"]) != "BoostedTrees":
         raise LocalProtocolError(f"{_CALL}spec.workflow.type is {kind}, expected BoostedTrees")
     options = BoostedTreesOptions.model_validate(config.workflow["options"])
-    try:
-        site = BoostingSite(config, client.keyring, _rows(features, labels, weights, validation, options), options)
-    except ValueError as e:
-        log.error("%s", e)
-        decline_requests(client, tasks.TASK_KINDS, str(e))
-        raise
-    answer_requests(client, tasks.TASK_KINDS, lambda task, _: site.answer(task))
+
+    def create() -> BoostingSite:
+        return BoostingSite(config, client.keyring, _rows(features, labels, weights, validation, options), options)
+
+    site = serve(client, tasks.TASK_KINDS, create)
     if site.final is None:
         log.warning("%sthis site did not get the final model", _CALL)
     return site.final
@@ -68,42 +63,33 @@ def _rows(features: Any, labels: Any, weights: Any, validation: Any, o: BoostedT
     return Rows(training, held_out)
 
 
-class BoostingSite:
-    """Answers tasks, from any thread. final: the job's result, once the server has sent it."""
+class BoostingSite(Member[Request]):
+    """Answers the requests of boosted trees. final: the job's result, once the server has sent it."""
 
     def __init__(self, config: SiteConfig, keyring: Keyring | None, rows: Rows, options: BoostedTreesOptions) -> None:
-        self._config, self._rows, self._options = config, rows, options
-        self._masker = SumMasker(config, keyring, len(config.sites)) if keyring else None
-        self._lock = threading.Lock()  # a cancelled task may still be at work
-        self._asked: set[str] = set()
+        requests = cuts.LEVELS + config.workflow["rounds"] * (options.max_depth + 2)
+        super().__init__(config, keyring, Request, rows.digest, requests)
+        self._rows = rows
+        self._options = options
         self._cuts: Block | None = None  # of the first model with trees, once the cuts are no longer open
         self._first_tree: int | None = None  # the round of this process's first histogram
         self.final: Trees | None = None
 
-    def answer(self, task: Message) -> Message:
-        """Return the result of a task. Raises PeerFailed if the job does not allow it, ValueError if it is damaged."""
-        data = bytes_in(task.parts[REQUEST])
-        request, digest = read(Request, data), digest_of(data)
-        with self._lock:
-            if why := self._objection(task, request, digest):
-                refuse(self._config, NOT_ALLOWED, f"the server asks for {why}")
-            if not self._has_model(task, request.model):
-                return Message(task.kind, task.round, meta={ANSWERED: ""})
-            try:
-                part = self._columns(task, request) if task.kind == COLUMNS.name else self._sums(task, request, digest)
-            except NewKey:
-                return Message(task.kind, task.round, meta={ANSWERED: NEW_KEY})
-            parts = {ANSWER: part, **self._first_sums(task, request)}
-        is_told = self._masker is None and task.kind == COLUMNS.name
-        examples = len(self._rows.training.labels) if is_told else 1
-        return Message(task.kind, task.round, parts, num_examples=examples, meta={ANSWERED: digest})
+    @override
+    def respond(self, task: Message, request: Request) -> Message:
+        if not self._has_model(task, request.model):
+            return self.ask_again(task)
+        if task.kind != COLUMNS.name:
+            return self._sums(task, request)
+        parts = {ANSWER: self._columns(task, request), **self._first_sums(task, request)}
+        return self.report_present(task, parts, len(self._rows.training.labels))
 
-    def _objection(self, task: Message, request: Request, digest: str) -> str:
-        """Return what a request asks for beyond the job, or ""."""
-        o, rounds, paths = self._options, self._config.workflow["rounds"], request.paths
+    @override
+    def find_objection(self, task: Message, request: Request) -> str:
+        o, rounds, paths = self._options, self.config.workflow["rounds"], request.paths
         if task.round >= rounds + (task.kind in (COLUMNS.name, LOSS.name)):
             return f"{round_text(task.round)}, but this site has accepted {rounds} (spec.workflow.rounds)"
-        if request.metrics and self._config.withhold_metrics:
+        if request.metrics and self.config.withhold_metrics:
             return "metrics, which this site withholds"
         if task.kind == COUNT.name and (
             (task.round and not self._are_cuts_open(task)) or not 0 <= request.level < cuts.LEVELS
@@ -115,14 +101,11 @@ class BoostingSite:
             return "a deeper tree than spec.workflow.options.maxDepth"
         if len(paths) > o.outputs * 2**request.level or any(len(path.branches) != request.level for path in paths):
             return "other nodes than those of one level"
-        if digest not in self._asked and len(self._asked) >= _REPEATS * (cuts.LEVELS + rounds * (o.max_depth + 2)):
-            return f"more than {_REPEATS} times the sums that the job needs"
-        self._asked.add(digest)
         return ""
 
     def _are_cuts_open(self, task: Message) -> bool:
         """Return whether the server may find new cuts: until this process has helped to grow a tree."""
-        return self._masker is None and self._cuts is None and self._first_tree in (None, task.round)
+        return not self.is_masked and self._cuts is None and self._first_tree in (None, task.round)
 
     def _has_model(self, task: Message, digest: str) -> bool:
         """Change to the model of a task; return False if that needs a part which the task lacks."""
@@ -139,10 +122,10 @@ class BoostingSite:
     def _use(self, task: Message, model: Ensemble, *, follows: bool) -> bool:
         o = self._options
         if (model.objective, model.outputs) != (o.objective, o.outputs) or model.cuts.shape[1] not in (0, o.bins):
-            refuse(self._config, NOT_ALLOWED, "the server's model has another objective or other bins than the job")
+            self.refuse("the server's model has another objective or other bins than the job")
         # Histograms over two sets of cuts would reveal the values between them.
         if self._cuts is not None and not np.array_equal(self._cuts, model.cuts):
-            refuse(self._config, NOT_ALLOWED, "the server has changed the cuts")
+            self.refuse("the server has changed the cuts")
         if {*model.features} == self._rows.training.columns.keys():  # else the server names the difference
             if len(model.sizes) and not self._are_cuts_open(task):
                 self._cuts = model.cuts
@@ -153,19 +136,18 @@ class BoostingSite:
         if request.final and self._rows.model is not None:
             self.final = Trees(self._rows.model)
         elif not request.final:
-            log.info("%s of %d: growing trees", round_text(task.round), self._config.workflow["rounds"])
-        introduction = self._masker.introduction() if self._masker else ""
-        metrics = not self._config.withhold_metrics
+            log.info("%s of %d: growing trees", round_text(task.round), self.config.workflow["rounds"])
+        metrics = not self.config.withhold_metrics
         names, validates = tuple(self._rows.training.columns), metrics and self._rows.validates
-        told = Columns(names, metrics, validates, introduction, self._are_cuts_open(task))
+        told = Columns(names, metrics, validates, self.introduce(), self._are_cuts_open(task))
         return opaque(to_json(told))
 
     def _first_sums(self, task: Message, request: Request) -> dict[str, Tree]:
         """Return the sums that a roll call asks for in advance; nothing if the server should ask for them itself."""
         rows = self._rows
-        if task.kind != COLUMNS.name or not request.paths or request.level or self._masker is not None:
+        if task.kind != COLUMNS.name or not request.paths or request.level or self.is_masked:
             return {}
-        if rows.model is None or rows.model.digest != request.model or task.round >= self._config.workflow["rounds"]:
+        if rows.model is None or rows.model.digest != request.model or task.round >= self.config.workflow["rounds"]:
             return {}
         if self._are_cuts_open(task):  # a histogram over cuts that are then replaced would reveal more
             return {}
@@ -173,13 +155,12 @@ class BoostingSite:
             roots = rows.histograms(request.paths, request.exponents)
         except ValueError:  # the exponents are only a guess
             return {}
-        checksum = int(np.frombuffer(rows.digest, np.int64, 1)[0])
-        return tasks.first_sums(checksum, rows.totals(metrics=not self._config.withhold_metrics), roots)
+        return tasks.first_sums(self.checksum, rows.totals(metrics=not self.config.withhold_metrics), roots)
 
-    def _sums(self, task: Message, request: Request, digest: str) -> Tree:
+    def _sums(self, task: Message, request: Request) -> Message:
         rows = self._rows
         if rows.model is None or rows.model.digest != request.model:
-            refuse(self._config, NOT_ALLOWED, "the server asks for sums without a model of this site's columns")
+            self.refuse("the server asks for sums without a model of this site's columns")
         if task.kind == COUNT.name:
             sums, name = rows.counts(request.level, request.prefixes), f"counts {request.level}"
         elif task.kind == LOSS.name:
@@ -187,8 +168,4 @@ class BoostingSite:
         else:
             sums, name = rows.histograms(request.paths, request.exponents), f"histograms {request.level}"
             self._first_tree = task.round if self._first_tree is None else self._first_tree
-        checksum = np.frombuffer(rows.digest, np.int64, 1)
-        if self._masker is None:
-            return tasks.part_of(int(checksum[0]), sums)
-        integers = np.concatenate([checksum, sums.ravel()])
-        return self._masker.masked(task, name, digest, integers, rows.digest.hex())
+        return self.report_sums(task, name, sums)

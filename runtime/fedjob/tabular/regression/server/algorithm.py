@@ -2,28 +2,24 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 import numpy as np
 
 from ....api.v1alpha1.workflows.regression import Regression, RegressionOptions
 from ....base.text.absences import grouped
 from ....errors import JobFailed
+from ....privacy.secure_aggregation.roster import to_json
 from ....telemetry.records import Details, RoundRecord, Table
 from ....tensors.tree import Block
 from ....workflows.peers import ServerPeers
-from ....workflows.requests import BeginAgain
+from ...sums.cohort import Cohort
 from .. import families
 from ..sums import Derivatives, Totals
 from ..tasks import Request
 from . import newton
 from .coefficients import Fit, name_terms, tabulate
-from .cohort import Cohort
-
-_SPARE_STARTS: Final = 8  # of a fit, beyond one for each site that is lost
 
 
 @dataclass(frozen=True)
@@ -43,34 +39,30 @@ def server(peers: ServerPeers, s: State, w: Regression, *, masked: bool = False)
     """Yield a State after the fit, whose details have the table of coefficients."""
     if s.round > 0:
         return
-    cohort = Cohort(peers, len(peers.clients) if masked else w.quorum or 1, masked=masked)
-    fit = _fit_until_whole(cohort, w.options, len(peers.clients) + _SPARE_STARTS)
+    cohort = Cohort(peers, 0, len(peers.clients) if masked else w.quorum or 1, masked=masked)
+    fit = cohort.repeat_until_whole(lambda: _fit(cohort, w.options))
     if cohort.left_out:
         peers.warn("PartialStatistics", f"the regression is without the rows of {grouped(cohort.left_out.items())}")
     peers.describe(Details(tables=(tabulate(fit, w.options, sorted(cohort.left_out)),)))
     yield State(1)
 
 
-def _fit_until_whole(cohort: Cohort, options: RegressionOptions, starts: int) -> Fit:
-    """Return a fit in which all sums were over the same sites."""
-    for _ in range(starts):
-        with contextlib.suppress(BeginAgain):
-            cohort.enrol()
-            return _fit(cohort, options)
-    raise JobFailed("DataChanged", f"the fit began {starts} times, as sites changed their keys")
-
-
 def _fit(cohort: Cohort, options: RegressionOptions) -> Fit:
+    cohort.enrol(to_json(Request()))
     terms = name_terms(options, cohort.sites)
     own_effects = cohort.sites[1:] if options.site_effects else ()
-    totals = Totals.unflatten(cohort.total(Request(), Totals.count_numbers(options.shared_parameters - 1)))
+    totals = Totals.unflatten(
+        cohort.add_up(to_json(Request()), Totals.count_numbers(options.shared_parameters - 1)).total
+    )
     if not (totals.rows > len(terms) and totals.exposure > 0):  # no honest site takes part with so few
         raise JobFailed("SumNotOpened", f"one of {', '.join(cohort.sites)} has sent totals that are no sums over rows")
     centres = totals.columns / totals.rows
 
     def differentiate(iteration: int, coefficients: Block) -> Derivatives:
         request = Request(iteration, tuple(centres.tolist()), tuple(coefficients.tolist()), own_effects)
-        return Derivatives.unflatten(cohort.total(request, Derivatives.count_numbers(len(terms))), len(terms))
+        return Derivatives.unflatten(
+            cohort.add_up(to_json(request), Derivatives.count_numbers(len(terms))).total, len(terms)
+        )
 
     intercept = families.find_null_intercept(options.family, totals.outcome, totals.exposure)
     if intercept is None:
