@@ -4,7 +4,6 @@ Every workflow in `api.v1alpha1.workflows` has a line here, except those whose a
 """
 
 from collections.abc import Mapping
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -15,7 +14,9 @@ from .tabular.boosted_trees import tasks as boosting_tasks
 from .tabular.boosted_trees.server import algorithm as boosted_trees
 from .tabular.regression.server import algorithm as regression
 from .tabular.statistics import server as statistics
+from .tabular.statistics.masked import server as masked_statistics
 from .tabular.statistics.site_tables import select_site_tables
+from .tabular.statistics.state import State as StatisticsState
 from .tabular.sums import tasks as sum_tasks
 from .workflows import (
     alone,
@@ -74,7 +75,14 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
     # A model for each site
     "Alone": from_module(alone),
     # No neural network
-    "Statistics": replace(from_module(statistics), site_tables=select_site_tables),
+    "Statistics": Algorithm(
+        StatisticsState,
+        statistics.start,
+        statistics.server,
+        statistics.TASK_KINDS,
+        masked=masked_statistics.server,
+        site_tables=select_site_tables,
+    ),
     "BoostedTrees": Algorithm(
         boosted_trees.State,
         boosted_trees.start,

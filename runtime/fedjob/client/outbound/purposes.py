@@ -68,10 +68,12 @@ def task_kinds(workflow: str, *, masks: bool = False) -> Mapping[str, TaskKind]:
     if traits_of(workflow).runs_user_code:
         return FOR_SCRIPTS | dict(fedavg.TASK_KINDS)
     kinds = WORKFLOWS[name_at_sites(workflow)].task_kinds
+    if SUMMARIZE.name in kinds:  # a summary has no masks, and the sums have no thresholds
+        return sum_tasks.TASK_KINDS if masks else {SUMMARIZE.name: kinds[SUMMARIZE.name]}
     if traits_of(workflow).masks_own_sums:
         return kinds
     kinds = masked_kinds(kinds) if masks else kinds
-    return kinds if SUMMARIZE.name in kinds else {OFFER.name: OFFER, **kinds}
+    return {OFFER.name: OFFER, **kinds}
 
 
 def purpose_of(workflow: str, kind: str, *, result: bool, masks: bool = False) -> Purpose | None:

@@ -22,8 +22,13 @@ def bounds(edges: Sequence[float], least: Block, most: Block, q: float) -> tuple
     return ends[first], ends[last + 1]
 
 
-def estimate(edges: Sequence[float], least: Block, most: Block, q: float, traits: Collection[str]) -> float | None:
-    """Return a value within a bin of the quantile, or None if there is none. traits: that all sites' columns have."""
+def estimate(
+    edges: Sequence[float], least: Block, most: Block, q: float, traits: Collection[str], *, is_coarse: bool = False
+) -> float | None:
+    """Return a value within a bin of the quantile, or None if there is none.
+
+    traits: that all sites' columns have. is_coarse: round to a quarter of a bin, as interpolation reveals the total.
+    """
     low, high = bounds(edges, least, most, q)
     if not math.isfinite(high - low):
         return None
@@ -36,6 +41,8 @@ def estimate(edges: Sequence[float], least: Block, most: Block, q: float, traits
     if low > high:
         return None
     value = float(np.interp(q * most[-1], (least + most)[:-1] / 2, edges))
+    if is_coarse and width:
+        value -= math.remainder(value - edges[0], width / 4)
     value = max(value, 0.0) if NOT_NEGATIVE in traits else value
     value = min(value, 1.0) if AT_MOST_ONE in traits else value
     return float(min(max(round(value) if WHOLE in traits else value, low), high))

@@ -7,24 +7,21 @@ is the value of one person.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import reduce
 from typing import Any
-
-import numpy as np
 
 from ...api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
 from ...base import earlier_messages
 from ...base.text.sanitize import one_line
 from ...model.task_kinds import SUMMARIZE, table
 from ...telemetry import coverage
-from ...telemetry.records import Details, FeatureStatistics, Histogram, Missing, Moments, Table
-from ...workflows import site_differences
+from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table
 from ...workflows.peers import Message, ServerPeers
-from ...workflows.profiles import Profile, with_histogram
-from . import quantiles, summaries
+from ..sums import tasks as sum_tasks
+from . import differences, histograms, missing, summaries
+from .state import Absent, Row, Said, SiteFacts, State
 from .summaries import Remarks
 from .table_one import answer, layout, markers
 
@@ -33,30 +30,13 @@ def _find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
     return summaries.problem(task, result) or answer.find_problem(task, result)
 
 
-TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem))
-_DEVIATIONS = 3  # from the mean to each end of a histogram
+TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem)) | sum_tasks.TASK_KINDS
 _WHY_BYTES = 200  # the history has a reason for each feature and site
 _WITHHELD = {
     summaries.TOO_FEW: "too few values",
     summaries.RARE: "too few values differ from the rest, so a pooled mean would be biased",
     "Suppressed": "too few values, or too few that differ from the rest",  # an earlier release does not say which
 }
-Row = Sequence[Any]  # see `summaries`
-Rows = Mapping[str, Sequence[Row]]  # by site, in name order
-Said = Mapping[str, tuple[Row, Remarks]]  # of one feature, by site
-Absent = Mapping[str, Sequence[str]]  # site -> reason and message
-
-
-@dataclass(frozen=True)
-class State:
-    """round: number of completed rounds. moments, remarks, absent: the results of the first. features: their names."""
-
-    round: int
-    moments: Rows
-    model: None = None
-    features: Sequence[str] = ()
-    remarks: Mapping[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
-    absent: Absent = field(default_factory=dict)
 
 
 def start(_: object) -> State:
@@ -70,63 +50,65 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     numeric = o.numeric_features
     if s.round == 0:
         shape = {answer.KEY: answer.describe_shape(o)} if o.has_table_one else {}
-        s, results = _ask(peers, w, 0, **shape)
-        features = [_pooled(peers.clients, s, feature.name) for feature in numeric]
-        tables = (_tabulate(peers, results, features, s.absent, o),) if o.has_table_one else ()
+        s = _ask(peers, w, 0, **shape)
+        features = [_pooled(peers.clients, s, feature.name, o) for feature in numeric]
+        tables = (_tabulate(peers, s, features, o),) if o.has_table_one else ()
         _publish(peers, features, s, start(None), o, tables)
         yield s
     if s.round < w.rounds:
         s = replace(s, features=s.features or [feature.name for feature in numeric])  # earlier releases saved none
-        features = [_pooled(peers.clients, s, feature.name) for feature in numeric]
-        ranges = [_range(feature, _said(s, feature.name)) for feature in numeric]
-        binned, _ = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
-        features = [_with_histogram(peers.clients, *pair, binned, o) for pair in zip(features, ranges, strict=True)]
+        features = [_pooled(peers.clients, s, feature.name, o) for feature in numeric]
+        ranges = [_range(feature, s.select(feature.name)) for feature in numeric]
+        binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
+        features = [_with_histogram(peers.clients, *pair, s, binned, o) for pair in zip(features, ranges, strict=True)]
         _publish(peers, features, s, binned, o)
         yield replace(s, round=2)
 
 
-def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> tuple[State, Sequence[Message]]:
-    """Return what the sites have said of the numeric features in a round, and their whole results."""
+def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> State:
+    """Return what the sites have said in a round."""
     most = w.max_examples or 2**53  # counts stay exact as floats, and their sums of squares finite
     names = [feature.name for feature in w.options.numeric_features]
     meta = {"features": len(names), "minCount": w.options.min_count, "maxCount": most, **more}
     task = Message(SUMMARIZE.name, number, meta=meta)
     results = peers.ask_all(peers.clients, task, quorum=w.quorum or 1, close=w.close).all()
-    rows = dict(sorted((each.sender, each.meta["rows"]) for each in results))
-    remarks = {each.sender: each.meta["remarks"] for each in results if "remarks" in each.meta}
+    rows = {}
+    remarks = {}
+    for result in sorted(results, key=lambda each: each.sender):
+        rows[result.sender], remarks[result.sender] = _read_result(result, meta)
     absent = {each.site: [each.reason, one_line(each.message, _WHY_BYTES)] for each in peers.missing()}
-    return State(number + 1, rows, None, names, remarks, absent), results
+    return State(number + 1, rows, None, names, remarks, absent)
 
 
-def _tabulate(
-    peers: ServerPeers,
-    results: Sequence[Message],
-    features: Sequence[FeatureStatistics],
-    absent: Absent,
-    o: StatisticsOptions,
-) -> Table:
+def _read_result(result: Message, asked: Mapping[str, Any]) -> tuple[list[Row], list[Mapping[str, Any]]]:
+    """Return a site's rows and remarks, as a `State` has them. asked: the meta of the task."""
+    rows = list(result.meta["rows"])
+    remarks = list(result.meta.get("remarks", [{}] * len(rows)))
+    counts = [sum(row) if "ranges" in asked else row[0] for row in rows]
+    examples = max([int(result.num_examples or 0), *counts])
+    min_count = result.meta.get(summaries.MIN_COUNT, asked["minCount"])
+    for at, count in enumerate(counts):
+        if missing.is_evident(count, examples, min_count):
+            rows[at] = [0] * len(rows[at])
+            remarks[at] = {"withheld": summaries.TOO_FEW}
+    facts = SiteFacts(examples, min_count, result.meta[answer.KEY] if answer.KEY in asked else {})
+    return rows, [*remarks, vars(facts)]
+
+
+def _tabulate(peers: ServerPeers, s: State, features: Sequence[FeatureStatistics], o: StatisticsOptions) -> Table:
     """Return Table 1, and warn of the sites, rows and categories that it leaves out."""
-    sent = {each.sender: each.meta[answer.KEY] for each in results}
-    answers = {site: sent.get(site, {}) for site in peers.clients}
+    facts = {site: s.read_facts(site, o.min_count) for site in s.moments}
+    protected = {site: answer.protect(own.table, o, own.min_count) for site, own in facts.items()}
+    answers = {site: protected.get(site, {}) for site in peers.clients}
     too_few = f"too few rows with a value of {o.group_by.name!r}" if o.group_by else "too few rows"
-    causes = {site: absent.get(site, (summaries.TOO_FEW, too_few)) for site, own in answers.items() if not own}
+    causes = {site: s.absent.get(site, (summaries.TOO_FEW, too_few)) for site, own in answers.items() if not own}
     if left_out := [Missing(site, reason, message) for site, (reason, message) in causes.items()]:
         peers.warn("PartialStatistics", f"{layout.TITLE} is {coverage.without(left_out)}")
     if ungrouped := layout.describe_ungrouped(o, answers):
         peers.warn("PartialStatistics", ungrouped)
-    for lost in markers.describe_lost_categories(o, answers):
+    for lost in markers.describe_lost_categories(o, {site: own.table for site, own in facts.items()}):
         peers.warn("PartialStatistics", lost)
     return layout.tabulate(o, answers, features)
-
-
-def _said(s: State, name: str) -> Said:
-    if name not in s.features:
-        return {}
-    at = s.features.index(name)
-    return {
-        site: (rows[at], summaries.read_remarks(s.remarks[site][at] if site in s.remarks else {}))
-        for site, rows in s.moments.items()
-    }
 
 
 def _units(said: Said) -> set[str]:
@@ -151,75 +133,62 @@ def _left_out(sites: Sequence[str], said: Said, absent: Absent, units: set[str])
     return tuple(found)
 
 
-def _pooled(sites: Sequence[str], s: State, name: str) -> FeatureStatistics:
-    said = _said(s, name)
+def _pooled(sites: Sequence[str], s: State, name: str, o: StatisticsOptions) -> FeatureStatistics:
+    said = s.select(name)
     units = _units(said)
     left_out = _left_out(sites, said, s.absent, units)
     rows = {site: row for site, (row, _) in said.items() if row[0] and len(units) == 1}
+    counts = {site: _protect_count(s.read_facts(site, o.min_count), name, row[0], o) for site, row in rows.items()}
+    overall = None
     biased = any(each.reason == summaries.RARE for each in left_out)
+    if rows and not biased:
+        merged = reduce(summaries.merge_moments, rows.values())
+        overall = missing.describe_moments(merged, missing.add_counts(counts.values()))
     return FeatureStatistics(
         name,
-        overall=_moments(*reduce(summaries.merge_moments, rows.values())) if rows and not biased else None,
-        sites={site: _moments(*row) for site, row in rows.items()},
+        overall=overall,
+        sites={site: missing.describe_moments(row, counts[site]) for site, row in rows.items()},
         suppressed_at=tuple(site for site, (row, _) in said.items() if not row[0]),
         left_out=left_out,
         unit=min(units) if len(units) == 1 else "",
-        missing_at_least=sum(said[site][1].missing for site in rows),
+        # Even a rounded number could narrow a hidden one down to a single value.
+        missing_at_least=sum(said[site][1].missing for site in rows if not counts[site].is_bound),
     )
 
 
-def _moments(count: int, mean: float, squares: float) -> Moments:
-    return Moments(count, mean, squares / (count - 1))
+def _protect_count(facts: SiteFacts, name: str, count: int, o: StatisticsOptions) -> missing.Count:
+    """Return what may be published of a site's number of values, beside its examples and Table 1."""
+    at = [feature.name for feature in o.features].index(name)
+    entries = answer.list_entries(facts.table, at) if facts.table else []
+    parts = [(entry[0], rows) for entry, rows in entries if entry]
+    is_in_table = sum(values for values, _ in parts) == count
+    return missing.protect_count(parts if is_in_table else [(count, facts.examples)], facts.min_count)
 
 
 def _range(feature: Feature, said: Said) -> tuple[float, float]:
-    if feature.low is not None and feature.high is not None:
-        return feature.low, feature.high
     if not (rows := [row for row, _ in said.values() if row[0]]):
-        return 0.0, 0.0
-    pooled = _moments(*reduce(summaries.merge_moments, rows))
-    reach = _DEVIATIONS * math.sqrt(pooled.variance)
-    return pooled.mean - reach, pooled.mean + reach
+        return histograms.choose_range(feature, None)
+    count, mean, squares = reduce(summaries.merge_moments, rows)
+    return histograms.choose_range(feature, Moments(count, mean, squares / (count - 1)))
 
 
 def _with_histogram(
-    sites: Sequence[str], feature: FeatureStatistics, ends: tuple[float, float], binned: State, o: StatisticsOptions
+    sites: Sequence[str],
+    feature: FeatureStatistics,
+    ends: tuple[float, float],
+    s: State,
+    binned: State,
+    o: StatisticsOptions,
 ) -> FeatureStatistics:
-    said = _said(binned, feature.name)
+    said = binned.select(feature.name)
     units = _units(said) | ({feature.unit} if feature.sites else set())
-    counted = [(row, remarks) for row, remarks in said.values() if any(row) and len(units) == 1]
-    rows = [[0] * (o.bins + 3), *(row for row, _ in counted)]
-    below, *counts, above, suppressed = map(sum, zip(*rows, strict=True))
-    edges = tuple(np.linspace(*ends, o.bins + 1).tolist())
-    estimates: dict[str, float | None] = {str(q): None for q in o.quantiles}
-    bounds: dict[str, tuple[float | None, ...]] = {str(q): (None, None) for q in o.quantiles}
-    if counted:
-        least, most = np.sum([summaries.counts_up_to(*each) for each in counted], axis=0)
-        traits = set.intersection(*(set(remarks.traits) for _, remarks in counted))
-        for q in o.quantiles:
-            estimates[str(q)] = quantiles.estimate(edges, least, most, q, traits)
-            bounds[str(q)] = tuple(x if math.isfinite(x) else None for x in quantiles.bounds(edges, least, most, q))
+    counted = {site: (row, remarks) for site, (row, remarks) in said.items() if any(row) and len(units) == 1}
+    facts = {site: (s if site in s.moments else binned).read_facts(site, o.min_count) for site in counted}
+    counts = [_protect_count(facts[site], feature.name, sum(row), o) for site, (row, _) in counted.items()]
+    min_count = max((each.min_count for each in facts.values()), default=0)
     left_out = _left_out(sites, said, binned.absent, units)
-    histogram = Histogram(edges, tuple(counts), below, above, suppressed, estimates, bounds, left_out)
+    histogram = histograms.pool(list(counted.values()), missing.add_counts(counts), ends, o, left_out, min_count)
     return replace(feature, histogram=histogram, unit=min(units) if len(units) == 1 else feature.unit)
-
-
-def _profiles(feature: FeatureStatistics, s: State, binned: State, min_count: int) -> dict[str, Profile]:
-    """Return what the sites have said of a feature. s, binned: the results of the two rounds."""
-    histograms, found = _said(binned, feature.name), {}
-    for site, (_, remarks) in _said(s, feature.name).items():
-        if own := feature.sites.get(site):
-            varied = min_count / own.count if own.variance else 0  # with fewer, the site withholds its moments
-            found[site] = Profile(own.count, own.mean, math.sqrt(own.variance), remarks.missing, varied)
-            if feature.histogram and site in histograms:
-                row, of_row = histograms[site]
-                found[site] = with_histogram(found[site], feature.histogram.edges, row)
-                if summaries.NOT_NEGATIVE in of_row.traits:
-                    found[site] = replace(found[site], most_negative=min_count - 1)
-        elif remarks.withheld:
-            rows = max(row[0] for row in s.moments[site])  # as far as its other features show
-            found[site] = Profile(rows) if remarks.withheld == summaries.RARE else Profile(0, missing=rows)
-    return found
 
 
 def _publish(
@@ -231,9 +200,7 @@ def _publish(
     tables: tuple[Table, ...] = (),
 ) -> None:
     """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
-    for note in coverage.notes(features):
+    for note in filter(None, [*coverage.notes(features), missing.describe_bounds(features)]):
         peers.warn("PartialStatistics", note)
-    columns = {each.name: _profiles(each, s, binned, o.min_count) for each in features}
-    differences = site_differences.compare_table(columns)
-    comparison = site_differences.publish(peers, differences) if len(s.moments) > 1 and features else None
+    comparison = differences.compare_sites(peers, features, s, binned, o) if len(s.moments) > 1 else None
     peers.describe(Details(statistics=tuple(features), tables=tables, comparison=comparison))

@@ -19,6 +19,9 @@ from ...tensors.tree import Block
 
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
 WHOLE, NOT_NEGATIVE, AT_MOST_ONE = TRAITS = ("whole", ">=0", "<=1")
+DIVERSE = "diverse"  # a trait in the first round: no other site has these moments by chance
+DIVERSE_VALUES = 20  # distinct ones
+MIN_COUNT = "minCount"  # in a result's meta: the site's threshold, if it is above the job's
 TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
 UNITS_DIFFER = "UnitsDiffer"  # why the server leaves a site out
 
@@ -51,18 +54,33 @@ class Remarks:
 def summary(column: Column, edges: Block | None, min_count: int) -> tuple[list[float], Remarks]:
     """Return a feature's row and remarks: of the first round, or with edges of the second."""
     values = column.values
-    row = moments(values, min_count) if edges is None else histogram(values, edges, min_count)
+    if edges is not None:
+        return summarize_tally(tally(values, edges), column.unit, min_count)
+    row = moments(values, min_count)
     if len(values) < min_count:
         return row, Remarks(withheld=TOO_FEW)
-    if edges is None:
-        if not row[0]:
-            return row, Remarks(column.unit, RARE)
-        return row, Remarks(column.unit, missing=column.missing // min_count * min_count)
+    if not row[0]:
+        return row, Remarks(column.unit, RARE)
+    traits = (DIVERSE,) if len(np.unique(values)) >= DIVERSE_VALUES else ()
+    return row, Remarks(column.unit, missing=column.missing // min_count * min_count, traits=traits)
+
+
+def tally(values: Block, edges: Block) -> Block:
+    """Return the cells of a histogram, then the number of values without each of `TRAITS`. Tallies add up."""
+    return np.append(_cells(values, edges), [(values % 1 != 0).sum(), (values < 0).sum(), (values > 1).sum()])
+
+
+def summarize_tally(counts: Block, unit: str, min_count: int) -> tuple[list[float], Remarks]:
+    """Return the second round's row and remarks. counts: from `tally`."""
+    cells, (fractional, negative, above_one) = np.split(counts, [-len(TRAITS)])
+    row = _suppress_bins(cells, min_count)
+    if not any(row):
+        return row, Remarks(withheld=TOO_FEW)
     # A few values beyond 0 or 1 do not count: the trait would reveal them.
-    has = (values % 1 == 0).all(), (values < 0).sum() < min_count, (values > 1).sum() < min_count
+    has = not fractional, negative < min_count, above_one < min_count
     traits = tuple(trait for trait, holds in zip(TRAITS, has, strict=True) if holds)
-    marks = _marks(_cells(values, edges), row, min_count)
-    return row, Remarks(column.unit, traits=traits, step=min_count if marks else 0, marks=marks)
+    marks = _marks(cells, row, min_count)
+    return row, Remarks(unit, traits=traits, step=min_count if marks else 0, marks=marks)
 
 
 def moments(values: Block, min_count: int) -> list[float]:
@@ -87,13 +105,17 @@ def merge_moments(a: Sequence[Any], b: Sequence[Any]) -> Sequence[Any]:
 
 def histogram(values: Block, edges: Block, min_count: int) -> list[float]:
     """Return the second round's row. edges: [bins + 1]; a bin includes its lower edge, the last one both."""
-    if len(values) < min_count:
-        return [0] * (len(edges) + 2)
-    counts = _cells(values, edges)
-    counts[counts < min_count] = 0
-    if 0 < len(values) - counts.sum() < min_count:  # the total would reveal a small cell, so the next one goes too
+    return _suppress_bins(_cells(values, edges), min_count)
+
+
+def _suppress_bins(cells: Block, min_count: int) -> list[float]:
+    total = int(cells.sum())
+    if total < min_count:
+        return [0] * (len(cells) + 1)
+    counts = np.where(cells < min_count, 0, cells)
+    if 0 < total - counts.sum() < min_count:  # the total would reveal a small cell, so the next one goes too
         counts[min(np.flatnonzero(counts), key=counts.item)] = 0
-    return [*counts.tolist(), len(values) - int(counts.sum())]
+    return [*counts.tolist(), total - int(counts.sum())]
 
 
 def _cells(values: Block, edges: Block) -> Block:
@@ -139,12 +161,15 @@ def problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
     width = task["bins"] + 3 if binned else 3
     if not isinstance(rows, list) or len(rows) != task["features"]:
         return "expected a row for each feature: call fedjob.send_statistics(columns)"
+    threshold = result.get(MIN_COUNT, task["minCount"])
+    if not (type(threshold) is int and threshold >= task["minCount"]):
+        return f"expected a threshold of at least {task['minCount']}"
     for at, row in enumerate(rows):
         if not (isinstance(row, list) and len(row) == width and all(type(x) in (int, float) for x in row)):
             return f"features[{at}]: expected {width} numbers"
         counts = row if binned else row[:1]
-        if not all(type(n) is int and (n == 0 or n >= task["minCount"]) for n in counts):
-            return f"features[{at}]: expected whole counts, each 0 or at least {task['minCount']}"
+        if not all(type(n) is int and (n == 0 or n >= threshold) for n in counts):
+            return f"features[{at}]: expected whole counts, each 0 or at least {threshold}"
         if sum(counts) > task["maxCount"]:
             return f"features[{at}]: expected at most {task['maxCount']} values (spec.workflow.maxExamples)"
         if not (binned or (abs(row[1]) <= LARGEST and 0 <= row[2] <= row[0] * LARGEST**2)):

@@ -10,10 +10,11 @@ from fedjob.api.v1alpha1.disclosure import Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import FewestSites, Threshold, Workflow
-from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, ThresholdOptions, repeated_categories
+from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, ThresholdOptions, is_unset, repeated_categories
 from fedjob.base.text.formatting import plural
 
 LARGEST = 1e18  # of the magnitude of a value, so that no sum of squares overflows
+_MEDIAN_CELLS = 21  # the room that a site's quantiles take in its answer, for each group
 
 
 class Feature(Part):
@@ -36,9 +37,17 @@ class Feature(Part):
         description='All values of a categorical column, such as ["never", "former", "current"] or ["0", "1"]. Table 1 '
         "has their counts. Default: the column has numbers, dates or durations.",
     )
+    median: bool | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description='Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact with '
+        "pooled thresholds, and otherwise estimated from each site's quantiles. Default: false.",
+    )
 
     def _broken_rules(self) -> Iterator[Broken]:
         yield from repeated_categories(self.categories or ())
+        if self.categories and self.median:
+            yield Broken(("median",), self.median, "no value together with categories")
         if self.categories and (self.low, self.high) != (None, None):
             yield Broken(("categories",), self.categories, "no value together with low or high")
         elif (self.low is None) != (self.high is None):
@@ -70,7 +79,7 @@ class StatisticsOptions(ThresholdOptions):
         default=10,
         ge=3,  # mean and variance of two values reveal both
         le=1_000_000,
-        description="Fewest values behind any number that a site sends. It suppresses smaller features and bins.",
+        description="Fewest rows behind any published figure. Smaller features, cells and bins are suppressed.",
     )
     quantiles: tuple[Annotated[float, Field(gt=0, lt=1)], ...] = Field(
         default=(0.25, 0.5, 0.75), strict=False, max_length=16, description="Quantiles to estimate from each histogram."
@@ -81,7 +90,7 @@ class StatisticsOptions(ThresholdOptions):
     table_one: bool | None = Field(
         default=None,
         description="Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature "
-        "has categories.",
+        "has categories or median.",
     )
 
     @property
@@ -97,7 +106,7 @@ class StatisticsOptions(ThresholdOptions):
     @property
     def has_table_one(self) -> bool:
         """Whether the job computes Table 1."""
-        return bool(self.table_one or self.group_by or any(feature.categories for feature in self.features))
+        return bool(self.table_one or self.group_by or any(each.categories or each.median for each in self.features))
 
     def _broken_rules(self) -> Iterator[Broken]:
         names = [feature.name for feature in self.features]
@@ -105,8 +114,12 @@ class StatisticsOptions(ThresholdOptions):
         if self.group_by and self.group_by.name in names:
             yield Broken(("groupBy", "name"), self.group_by.name, "a column that is not among the features")
         if self.table_one is False and self.has_table_one:
-            yield Broken(("tableOne",), False, "true or no value, as groupBy and categories apply only to Table 1")
+            yield Broken(
+                ("tableOne",), False, "true or no value, as groupBy, categories and median apply only to Table 1"
+            )
         per_group = sum(1 + len(feature.categories) if feature.categories else 3 for feature in self.features)
+        if not self.is_pooled:
+            per_group += sum(_MEDIAN_CELLS for feature in self.features if feature.median)
         if (cells := per_group * (len(self.groups) + 1)) > TABLE_ONE_CELLS.value:
             allowed = f"at most {TABLE_ONE_CELLS.value} numbers in Table 1; use fewer features, categories or groups"
             yield Broken(("features",), cells, allowed)
@@ -119,7 +132,7 @@ class Statistics(Workflow):
         model=Model.NONE,
         schedule=Schedule.SYNCHRONOUS,
         sites_send=Sends.STATISTICS,
-        aggregation=Aggregation.OTHER,
+        aggregation=Aggregation.OWN_SUMS,
         step=Step.NO_WEIGHTS,
         correction=Correction.NONE,
         accepts_new_tensors=False,
@@ -140,7 +153,7 @@ class Statistics(Workflow):
     def fewest_sites_in_aggregate(self, results: FewestSites, sites: int) -> FewestSites:  # noqa: ARG002
         """See `Workflow.fewest_sites_in_aggregate`."""
         sends_range = self.rounds > 1 and any(feature.low is None for feature in self.options.numeric_features)
-        if sends_range:
+        if sends_range and not self.options.is_pooled:
             cause = "workflow.options.features: without low and high, sites get a range that can be one site's"
             return FewestSites(1, cause)
         return results
@@ -153,9 +166,8 @@ class Statistics(Workflow):
         """See `Workflow.describe_disclosure`."""
         named = (*self.options.features, self.options.group_by)
         columns = tuple(column.name for column in named if column)
-        return Disclosure(
-            _describe_statistics(self), "the statistics of each site and of all together", columns=columns
-        )
+        whose = "all sites together" if self.options.is_pooled else "each site and of all together"
+        return Disclosure(_describe_statistics(self), f"the statistics of {whose}", columns=columns)
 
 
 def _describe_statistics(workflow: Statistics) -> str:
@@ -166,8 +178,14 @@ def _describe_statistics(workflow: Statistics) -> str:
         sent.append(f"{figures} of {plural(numeric, 'column')}")
     if categorical := len(options.features) - numeric:
         sent.append(f"counts of the categories that the job lists for {plural(categorical, 'column')}")
+    if medians := sum(bool(feature.median) for feature in options.features):
+        figures = "counts that locate the quartiles" if options.is_pooled else "3 to 15 quantiles"
+        sent.append(f"{figures} of {plural(medians, 'column')}, which can be single rows' values")
     text = ", and ".join(sent)
     if options.groups:
-        text += f"; the counts and any means and variances also for each of {len(options.groups)} groups"
+        figures = "means, variances and quantiles" if medians else "means and variances"
+        text += f"; the counts and any {figures} also for each of {len(options.groups)} groups"
+    if options.is_pooled:
+        return f"{text}; also counts of hashed values, to find nearly constant columns" if numeric else text
     text += f"; each figure covers at least {options.min_count} values"
-    return f"{text}, except the exact numbers of missing values" if options.has_table_one else text
+    return f"{text}; the server can subtract a count from the rows, but publishes no smaller number of missing values"

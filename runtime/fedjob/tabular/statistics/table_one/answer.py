@@ -3,9 +3,12 @@
 An answer has these keys; that of a site with fewer than `minCount` rows is empty.
 
 - rows: number of rows with a group, or of all rows if the job has no groups.
-- ungrouped: number of the other rows, which no statistic includes.
+- ungrouped: number of the other rows, which no statistic includes. If it is small, it is 0, and `fewUngrouped` is true.
 - sizes: number of rows of each group, or None.
 - entries: for each feature, an `Entry` for each group and a last one for the rest of the rows.
+- quantiles: only in a job with medians. By a feature's position, a `Grid` or None for each group, and one for all rows.
+
+Before the server tabulates an answer, `protect` adds the key `missing`: that number for each entry, or None.
 """
 
 from __future__ import annotations
@@ -15,9 +18,10 @@ from typing import Any, Final
 
 import numpy as np
 
-from ....api.v1alpha1.workflows.statistics import LARGEST, StatisticsOptions
+from ....api.v1alpha1.workflows.statistics import LARGEST, Feature, StatisticsOptions
 from ....tensors.tree import Block
-from . import suppression
+from ..missing import is_evident, is_small
+from . import quartiles, suppression
 
 KEY: Final = "table"  # in the meta of a task and of its result
 Answer = Mapping[str, Any]
@@ -37,19 +41,63 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
     shown = [size is not None and bool(options.groups) for size in sizes]  # an entry would reveal a hidden size
 
     entries = []
-    for feature, column in zip(options.features, columns, strict=True):
+    grids = {}
+    for at, (feature, column) in enumerate(zip(options.features, columns, strict=True)):
         by_group = [column[rows & ~np.isnan(column)] for rows in members]
         if feature.categories:
             found = suppression.count_categories(by_group, shown, len(feature.categories), min_count)
         else:
             found = suppression.compute_moments(by_group, shown, min_count)
         entries.append(found if options.groups else found[-1:])
+        if feature.median:
+            samples = zip([*by_group, np.concatenate(by_group)], found, strict=True)
+            own = [quartiles.make_grid(values, min_count) if entry else None for values, entry in samples]
+            grids[str(at)] = own if options.groups else own[-1:]
     return {
         "rows": sum(counts),
-        "ungrouped": len(groups) - sum(counts),
+        **_describe_ungrouped(len(groups) - sum(counts), min_count),
         "sizes": sizes if options.groups else [],
         "entries": entries,
+        **({quartiles.KEY: grids} if grids else {}),
     }
+
+
+def _describe_ungrouped(count: int, min_count: int) -> dict[str, int]:
+    return {"ungrouped": 0, "fewUngrouped": True} if is_small(count, min_count) else {"ungrouped": count}
+
+
+def protect(answer: Answer, options: StatisticsOptions, min_count: int) -> Answer:
+    """Return an answer in which missing values are suppressed like any other cell. min_count: the site's."""
+    if not answer:
+        return answer
+    entries = []
+    missing = []
+    for at, feature in enumerate(options.features):
+        pairs = [_protect_entry(entry, rows, feature, min_count) for entry, rows in list_entries(answer, at)]
+        if is_evident(sum(entry[0] for entry, _ in pairs if entry), answer["rows"], min_count):
+            pairs = [(None, None)] * len(pairs)
+        entries.append([entry for entry, _ in pairs])
+        missing.append([count for _, count in pairs])
+    return {**answer, **_describe_ungrouped(answer["ungrouped"], min_count), "entries": entries, "missing": missing}
+
+
+def _protect_entry(entry: Any, rows: int, feature: Feature, min_count: int) -> tuple[Any, int | None]:
+    """Return an entry, and its number of missing values unless that is hidden."""
+    if entry is None:
+        return None, None
+    count, *figures = entry
+    if not is_small(rows - count, min_count):
+        return entry, rows - count
+    if feature.categories and None not in figures:
+        return [count, *suppression.suppress_beside(figures, rows - count, min_count)], None
+    return entry, None
+
+
+def list_entries(answer: Answer, feature: int) -> list[tuple[Any, int]]:
+    """Return a feature's entries, each with its number of rows. The rows of a group without one count for the rest."""
+    *of_groups, rest = answer["entries"][feature]
+    found = [(entry, size if entry else 0) for entry, size in zip(of_groups, answer["sizes"], strict=True)]
+    return [*found, (rest, answer["rows"] - sum(rows for _, rows in found))]
 
 
 def describe_shape(options: StatisticsOptions) -> dict[str, Any]:
@@ -74,7 +122,17 @@ def find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
     for at, (entries, count) in enumerate(zip(answer["entries"], categories, strict=True)):
         if not (_is_list(entries, groups + 1) and _are_possible(entries, answer, count, min_count)):
             return f"features[{at}]: expected counts and moments that fit the number of rows"
+    if "missing" in answer:
+        return "Table 1: expected no numbers of missing values"
+    if not _are_grids(answer.get(quartiles.KEY, {}), groups):
+        return "Table 1: expected ascending quantiles for each group"
     return ""
+
+
+def _are_grids(grids: Any, groups: int) -> bool:
+    if not (isinstance(grids, dict) and all(_is_list(own, groups + 1) for own in grids.values())):
+        return False
+    return all(grid is None or quartiles.is_grid(grid) for own in grids.values() for grid in own)
 
 
 def _are_possible(entries: Sequence[Any], answer: Answer, categories: int, min_count: int) -> bool:

@@ -12,7 +12,7 @@ from ....api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
 from ....base.text.formatting import count_text, metric_text, names_text
 from ....telemetry.records import FeatureStatistics, Table
 from .. import summaries
-from . import pooling, smd
+from . import pooling, quartiles, smd
 from .answer import Answer
 from .pooling import Sample
 
@@ -20,6 +20,8 @@ TITLE: Final = "Table 1"
 _OVERALL: Final = "Overall"
 _SMD: Final = "SMD"
 _FIGURES: Final = ("n", "%", "mean", "SD")
+_QUARTILES: Final = ("Q1", "median", "Q3")
+_ABOUT: Final = "≈"
 _AT_LEAST: Final = "≥"
 _LACKS_SITES: Final = "*"
 
@@ -53,8 +55,30 @@ _SUPPRESSED: Final = _Cell("suppressed", is_partial=True)
 
 
 def tabulate(options: StatisticsOptions, answers: Mapping[str, Answer], numeric: Sequence[FeatureStatistics]) -> Table:
-    """Return Table 1. answers: of every site of the job; empty if it has sent none. numeric: the numeric features."""
+    """Return Table 1. answers: of every site, protected; empty if it has sent none. numeric: the numeric features."""
     columns = _list_columns(options, answers)
+    rows = _list_rows(options, columns, numeric)
+    return _assemble(options, columns, rows, " ".join(_explain(options, answers, rows)))
+
+
+def tabulate_pooled(
+    options: StatisticsOptions, answers: Sequence[Answer], numeric: Sequence[FeatureStatistics], ungrouped: str
+) -> Table:
+    """Return Table 1 with pooled thresholds. answers: one for each column. ungrouped: a sentence for the note."""
+    names = [column.name for column in _list_columns(options, {})]
+    columns = [_Column(name, [answer]) for name, answer in zip(names, answers, strict=True)]
+    rows = _list_rows(options, columns, numeric)
+    note = list(_explain(options, {}, rows))
+    if any(cell.is_partial for row in rows for cell in row.cells):
+        note.append(f"Pooled counts below {options.min_count} are suppressed, as are those that would reveal them.")
+    if ungrouped:
+        note.append(f"{ungrouped}.")
+    return _assemble(options, columns, rows, " ".join(note))
+
+
+def _list_rows(
+    options: StatisticsOptions, columns: Sequence[_Column], numeric: Sequence[FeatureStatistics]
+) -> list[_Row]:
     statistics = {each.name: each for each in numeric}
     rows = [_Row("n", [_count_rows(column) for column in columns])]
     for at, feature in enumerate(options.features):
@@ -64,10 +88,14 @@ def tabulate(options: StatisticsOptions, answers: Mapping[str, Answer], numeric:
             rows += _list_categories(feature, samples, difference)
         else:
             rows.append(_list_moments(statistics[feature.name], columns, samples, difference))
+        if feature.median:
+            rows.append(_list_quartiles(statistics[feature.name], at, columns, means=rows[-1]))
         if any(sample.count < sample.rows for sample in samples):
-            missing = [_write_count(sample, sample.rows - sample.count, sample.rows) for sample in samples]
+            missing = [
+                _write_count(each, each.least_missing, each.rows, is_bound=each.hides_missing) for each in samples
+            ]
             rows.append(_Row(f"{feature.name}, missing (%)", missing))
-    return _assemble(columns, rows, " ".join(_explain(options, answers, rows)))
+    return rows
 
 
 def restrict(table: Table, site: str, sites: Sequence[str]) -> Table:
@@ -80,7 +108,8 @@ def restrict(table: Table, site: str, sites: Sequence[str]) -> Table:
         partial = table.columns[f"{name}: partial"]
         hidden = {row for row, is_partial in enumerate(partial) if is_partial and name != site}
         text[name] = tuple(_SUPPRESSED.text if row in hidden else cell for row, cell in enumerate(cells))
-        for column in (f"{name}: {figure}" for figure in _FIGURES):
+        figures = [f"{name}: {figure}" for figure in (*_FIGURES, *_QUARTILES)]
+        for column in (each for each in figures if each in table.columns):
             numbers[column] = tuple(math.nan if row in hidden else x for row, x in enumerate(table.columns[column]))
         numbers[f"{name}: partial"] = partial
     return Table(table.title, numbers, table.rows, text=text)
@@ -111,7 +140,8 @@ def _list_categories(feature: Feature, samples: Sequence[Sample], difference: _C
         cells = []
         for sample in samples:
             count, is_bound = sample.count_category(at)
-            cells.append(_write_count(sample, count, sample.count, is_bound=is_bound))
+            most_values = sample.rows - sample.least_missing
+            cells.append(_write_count(sample, count, most_values, is_bound=is_bound))
         yield _Row(f"{feature.name} = {category}, n (%)", cells, difference if at == 0 else _Cell())
 
 
@@ -122,10 +152,10 @@ def _write_count(sample: Sample, count: int, total: int, *, is_bound: bool = Fal
         return _Cell("0", {"n": 0})
     percent = 100 * count / total
     figures = {"n": count, "%": percent}
-    if not is_bound:
+    if not (is_bound or (count and sample.hides_missing)):
         return _mark(f"{count_text(count)} ({percent:.1f})", figures, lacks_sites=sample.is_partial)
     rounded_down = 1000 * count // total / 10
-    text = f"{_AT_LEAST}{count_text(count)} ({_AT_LEAST}{rounded_down:.1f})"
+    text = f"{_AT_LEAST * is_bound}{count_text(count)} ({_AT_LEAST}{rounded_down:.1f})"
     return _Cell(text + _LACKS_SITES * sample.is_partial, figures, is_partial=True)
 
 
@@ -133,7 +163,7 @@ def _list_moments(
     feature: FeatureStatistics, columns: Sequence[_Column], samples: Sequence[Sample], difference: _Cell
 ) -> _Row:
     """Return the row of a numeric feature. It has no pooled mean where the job's statistics have none."""
-    name = f"{feature.name} ({feature.unit}), mean (SD)" if feature.unit else f"{feature.name}, mean (SD)"
+    name = f"{_label(feature)}, mean (SD)"
     reasons = {each.reason for each in feature.left_out}
     if summaries.UNITS_DIFFER in reasons:
         return _Row(name, [_Cell("units differ", is_partial=True)] * len(columns))
@@ -151,7 +181,37 @@ def _write_moments(sample: Sample, overall_deviation: float) -> _Cell:
     mean, variance = sample.compute_moments()
     deviation = math.sqrt(variance)
     text = f"{_round(mean, overall_deviation)} ({_round(deviation, overall_deviation)})"
-    return _mark(text, {"n": sample.count, "mean": mean, "SD": deviation}, lacks_sites=sample.is_partial)
+    count = math.nan if sample.hides_missing else sample.count
+    return _mark(text, {"n": count, "mean": mean, "SD": deviation}, lacks_sites=sample.is_partial)
+
+
+def _label(feature: FeatureStatistics) -> str:
+    return f"{feature.name} ({feature.unit})" if feature.unit else feature.name
+
+
+def _list_quartiles(feature: FeatureStatistics, at: int, columns: Sequence[_Column], means: _Row) -> _Row:
+    """Return the row of a feature's medians. A column without a mean has none, for the same reason."""
+    cells = [
+        _write_quartiles(column, at) if "mean" in mean.figures else mean
+        for column, mean in zip(columns, means.cells, strict=True)
+    ]
+    return _Row(f"{_label(feature)}, median [Q1, Q3]", cells)
+
+
+def _write_quartiles(column: _Column, feature: int) -> _Cell:
+    collected = pooling.collect_grids(column.answers, feature, column.group)
+    if not collected:
+        return _SUPPRESSED
+    grids, counts = zip(*collected, strict=True)
+    found = quartiles.combine(grids, counts)
+    sample = pooling.pool(column.answers, feature, column.group)
+    is_estimate = len(grids) > 1
+    lacks_sites = sample.is_partial or sum(counts) < sample.count
+
+    spread = (found[-1] - found[0]) / 2  # a long tail would make the standard deviation round the quartiles away
+    first, median, third = (_round(value, spread) for value in found)
+    text = f"{_ABOUT * is_estimate}{median} [{first}, {third}]{_LACKS_SITES * lacks_sites}"
+    return _Cell(text, dict(zip(_QUARTILES, found, strict=True)), is_estimate or lacks_sites)
 
 
 def _round(value: float, deviation: float) -> str:
@@ -195,7 +255,12 @@ def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Se
         yield f"SMD: absolute standardized mean difference{averaged}."
     elif len(answers) > 1:
         yield f"Sites have their own columns only in jobs with up to {TABLE_ONE_SITES.value} sites."
-    if _AT_LEAST in texts:
+    if _ABOUT in texts:
+        yield f"{_ABOUT} marks estimates from the sites' quantiles; pooled thresholds give exact ones."
+    cells = [cell.text for row in rows for cell in row.cells]
+    if any(_AT_LEAST in text and not text.startswith(_AT_LEAST) for text in cells):
+        yield f"A percentage with {_AT_LEAST} is a lower bound: the number of missing values is suppressed."
+    if any(text.startswith(_AT_LEAST) for text in cells):
         yield f"{_AT_LEAST} marks a lower bound: a site has suppressed this count."
     if _LACKS_SITES in texts:
         yield f"{_LACKS_SITES} marks a figure that leaves out a site or group, whose values are suppressed or absent."
@@ -208,22 +273,36 @@ def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Se
 
 
 def _has_suppressed(answer: Answer) -> bool:
+    if any(None in counts for counts in answer["missing"]):
+        return True
     return any(entry is None or None in entry for entries in answer["entries"] for entry in entries)
 
 
 def describe_ungrouped(options: StatisticsOptions, answers: Mapping[str, Answer]) -> str:
     """Return a sentence, without its full stop, on the rows that are left out because they have no group; or ""."""
     counts = [f"{answer['ungrouped']:,} at {site}" for site, answer in answers.items() if answer.get("ungrouped")]
+    counts += [f"a few at {site}" for site, answer in answers.items() if answer.get("fewUngrouped")]
+    return _word_ungrouped(options, counts)
+
+
+def describe_pooled_ungrouped(options: StatisticsOptions, count: int) -> str:
+    """Return the sentence of `describe_ungrouped` for the rows of all sites together."""
+    text = f"{count:,}" if count >= options.min_count else f"fewer than {options.min_count}"
+    return _word_ungrouped(options, [text] if count else [])
+
+
+def _word_ungrouped(options: StatisticsOptions, counts: Sequence[str]) -> str:
     if not (counts and options.group_by):
         return ""
     return f"Rows without a value of {options.group_by.name!r} are left out: {names_text(counts)}"
 
 
-def _assemble(columns: Sequence[_Column], rows: Sequence[_Row], note: str) -> Table:
+def _assemble(options: StatisticsOptions, columns: Sequence[_Column], rows: Sequence[_Row], note: str) -> Table:
     cells = {column.name: [row.cells[at] for row in rows] for at, column in enumerate(columns)}
     numbers: dict[str, tuple[float, ...]] = {}
+    figures = (*_FIGURES, *_QUARTILES) if any(each.median for each in options.features) else _FIGURES
     for name, own in cells.items():
-        numbers |= {f"{name}: {figure}": _list_figures(own, figure) for figure in _FIGURES}
+        numbers |= {f"{name}: {figure}": _list_figures(own, figure) for figure in figures}
         numbers[f"{name}: partial"] = tuple(float(cell.is_partial) for cell in own)
     if len(columns) > 2:
         cells[_SMD] = [row.difference for row in rows]

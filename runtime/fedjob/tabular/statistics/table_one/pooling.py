@@ -8,7 +8,8 @@ from functools import reduce
 from typing import Any
 
 from .. import summaries
-from .answer import Answer
+from . import quartiles
+from .answer import Answer, list_entries
 
 
 @dataclass(frozen=True)
@@ -17,11 +18,23 @@ class Sample:
 
     entries: of disjoint sets of rows; see `suppression.Entry`. rows: number of the rows in these sets.
     is_partial: whether further rows belong to the sample, about which nothing is known.
+    missing: the number of missing values of each entry; None if it is hidden, and `count` must then stay hidden too.
     """
 
     entries: Sequence[Sequence[Any]]
     rows: int
     is_partial: bool
+    missing: Sequence[int | None] = ()
+
+    @property
+    def hides_missing(self) -> bool:
+        """Whether `least_missing` is only a lower bound."""
+        return None in self.missing
+
+    @property
+    def least_missing(self) -> int:
+        """Number of missing values, without the hidden ones."""
+        return sum(count or 0 for count in self.missing)
 
     @property
     def count(self) -> int:
@@ -48,21 +61,32 @@ def select(answer: Answer, feature: int, group: int | None) -> Sample:
     """Return a feature at a site. feature, group: positions in the job; None for all groups together."""
     if not answer:
         return Sample([], 0, is_partial=True)
-    *of_groups, rest = answer["entries"][feature]
-    asked = range(len(of_groups)) if group is None else [group]
-    shown = [at for at in asked if of_groups[at] is not None]
-    entries = [of_groups[at] for at in shown]
-    if group is None and rest is not None:
-        return Sample([*entries, rest], answer["rows"], is_partial=False)
-    rows = sum(answer["sizes"][at] for at in shown)
-    return Sample(entries, rows, is_partial=group is None or not shown)
+    entries, rows = zip(*list_entries(answer, feature), strict=True)
+    asked = range(len(entries)) if group is None else [group]
+    shown = [at for at in asked if entries[at] is not None]
+    missing = [answer["missing"][feature][at] if "missing" in answer else None for at in shown]
+    is_partial = asked[-1] not in shown  # the last entry of all has the rows of the groups without one
+    return Sample([entries[at] for at in shown], sum(rows[at] for at in shown), is_partial, missing)
 
 
 def pool(answers: Sequence[Answer], feature: int, group: int | None) -> Sample:
     """Return a feature at several sites together. See `select`."""
     samples = [select(answer, feature, group) for answer in answers]
     entries = [entry for sample in samples for entry in sample.entries]
-    return Sample(entries, sum(sample.rows for sample in samples), any(sample.is_partial for sample in samples))
+    missing = [count for sample in samples for count in sample.missing]
+    is_partial = any(sample.is_partial for sample in samples)
+    return Sample(entries, sum(sample.rows for sample in samples), is_partial, missing)
+
+
+def collect_grids(answers: Sequence[Answer], feature: int, group: int | None) -> list[tuple[quartiles.Grid, int]]:
+    """Return the quantiles of each site that has sent some, with its number of values. See `select`."""
+    found = []
+    for answer in answers:
+        grids = answer.get(quartiles.KEY, {}).get(str(feature))
+        count = select(answer, feature, group).count
+        if grids and count and (grid := grids[-1 if group is None else group]):
+            found.append((grid, count))
+    return found
 
 
 def count_rows(answer: Answer, group: int | None) -> int | None:

@@ -6,7 +6,7 @@ a choice by size would let the visible cells bound the hidden ones. Sites then a
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import numpy as np
 
@@ -24,9 +24,15 @@ def suppress_counts(counts: Sequence[int], min_count: int) -> list[int | None]:
     """Return counts whose total is public, with None for the hidden ones."""
     if not any(0 < count < min_count for count in counts):
         return list(counts)
+    return suppress_beside(counts, 0, min_count)
+
+
+def suppress_beside(counts: Sequence[int], further: int, min_count: int) -> list[int | None]:
+    """Return counts with None for the small ones and their complements. further: a hidden count in the same total."""
     hidden = {at for at, count in enumerate(counts) if count < min_count}  # zeros too, or None would mean "not 0"
     complements = [at for at in range(len(counts)) if at not in hidden]
-    while complements and _follow_from_their_sum([counts[at] for at in hidden], min_count):
+    beside = [further] if further else []
+    while complements and _follow_from_their_sum([*beside, *(counts[at] for at in hidden)], min_count):
         hidden.add(complements.pop())
     return [None if at in hidden else count for at, count in enumerate(counts)]
 
@@ -50,17 +56,24 @@ def count_categories(by_group: Sequence[Block], shown: Sequence[bool], categorie
 
 
 def compute_moments(by_group: Sequence[Block], shown: Sequence[bool], min_count: int) -> list[Entry]:
-    """Return entries as `count_categories` does, of numbers.
+    """Return entries as `count_categories` does, of numbers."""
 
-    The site also sends the moments of all values. Those of the rest follow by subtraction, so they must be safe too.
+    def summarize(groups: Sequence[int]) -> Entry:
+        return _summarize(np.concatenate([[], *(by_group[at] for at in groups)]), min_count)
+
+    return select_moments(summarize, shown)
+
+
+def select_moments(summarize: Callable[[Sequence[int]], Entry], shown: Sequence[bool]) -> list[Entry]:
+    """Return the entries of a numeric feature. summarize: returns that of some groups together, if it is safe.
+
+    The moments of all values are known too. Those of the rest follow by subtraction, so they must be safe as well.
     """
-    if _summarize(np.concatenate(by_group), min_count) is None:
-        return [None] * (len(by_group) + 1)
-    entries = [
-        _summarize(values, min_count) if is_shown else None for values, is_shown in zip(by_group, shown, strict=True)
-    ]
+    if summarize(range(len(shown))) is None:
+        return [None] * (len(shown) + 1)
+    entries = [summarize([at]) if is_shown else None for at, is_shown in enumerate(shown)]
     complements = [at for at, entry in enumerate(entries) if entry and entry[0]]
-    while (rest := _summarize(_collect_rest(by_group, entries), min_count)) is None:
+    while (rest := summarize([at for at, entry in enumerate(entries) if entry is None])) is None:
         entries[complements.pop()] = None
     return [*entries, rest]
 

@@ -1,0 +1,92 @@
+"""The comparison of the sites' summaries, in a job without masks.  PURE"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Hashable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from ...api.v1alpha1.workflows.statistics import StatisticsOptions
+from ...telemetry.records import Comparison, FeatureStatistics
+from ...workflows.peers import ServerPeers
+from ...workflows.profiles import Profile, with_histogram
+from .. import comparison
+from . import summaries
+from .state import State
+from .table_one import pooling
+from .table_one.answer import Answer
+
+_NO_CHANCE: Final = 1e-9  # far below any plausible coincidence, since features are not independent
+
+
+def compare_sites(
+    peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State, options: StatisticsOptions
+) -> Comparison:
+    """Warn of sites that differ grossly or have the same rows. s, binned: the results of the two rounds."""
+    columns: dict[str, dict[str, Profile]] = defaultdict(dict)
+    for feature in features:
+        columns[feature.name] = _profile_numbers(feature, s, binned, options.min_count)
+    fingerprints = {}
+    for site in s.moments:
+        table = s.read_facts(site, options.min_count).table
+        for name, profile in _profile_categories(table, options).items():
+            columns[name][site] = profile
+        if fingerprint := _take_fingerprint(s, site, options):
+            fingerprints[site] = fingerprint
+    return comparison.publish(peers, columns, list(s.moments), comparison.find_copies(fingerprints))
+
+
+def _profile_numbers(feature: FeatureStatistics, s: State, binned: State, min_count: int) -> dict[str, Profile]:
+    histograms = binned.select(feature.name)
+    found = {}
+    for site, ((count, _, _), remarks) in s.select(feature.name).items():
+        if own := feature.sites.get(site):
+            varied = min_count / count if own.variance else 0  # with fewer, the site withholds its moments
+            found[site] = Profile(count, own.mean, math.sqrt(own.variance), remarks.missing, varied)
+            if feature.histogram and site in histograms:
+                row, of_row = histograms[site]
+                found[site] = with_histogram(found[site], feature.histogram.edges, row)
+                if summaries.NOT_NEGATIVE in of_row.traits:
+                    found[site] = replace(found[site], most_negative=min_count - 1)
+        elif remarks.withheld:
+            rows = s.read_facts(site, min_count).examples
+            found[site] = Profile(rows) if remarks.withheld == summaries.RARE else Profile(0, missing=rows)
+    return found
+
+
+def _profile_categories(table: Answer, options: StatisticsOptions) -> dict[str, Profile]:
+    """Return the profiles of a site's categorical features and of its groups, by name."""
+    found = {}
+    for at, feature in enumerate(options.features):
+        if not feature.categories:
+            continue
+        sample = pooling.select(table, at, None)
+        counted = map(sample.count_category, range(len(feature.categories)))
+        counts = [None if is_bound or sample.is_partial else count for count, is_bound in counted]
+        absent = table.get("rows", 0) - sample.count
+        found |= comparison.profile_categories(feature.name, feature.categories, counts, sample.count, absent)
+    if group_by := options.group_by:
+        sizes = table.get("sizes", [None] * len(options.groups))
+        found |= comparison.profile_categories(group_by.name, options.groups, sizes, table.get("rows", 0))
+    return found
+
+
+def _take_fingerprint(s: State, site: str, options: StatisticsOptions) -> Hashable:
+    """Return a site's figures, or None if another site could have the same ones by chance."""
+    facts = s.read_facts(site, options.min_count)
+    categorical = [at for at, feature in enumerate(options.features) if feature.categories]
+    entries = [tuple(entry) for at in categorical for entry in pooling.select(facts.table, at, None).entries]
+    is_diverse = any(summaries.DIVERSE in each.get("traits", ()) for each in s.remarks.get(site, ()))
+
+    # A numeric column that varies counts as the least it can be: a flag with `minCount` ones in twice as many rows.
+    variances = [options.min_count / 2 for _, _, squares in s.moments[site] if squares]
+    for total, *counts in entries:
+        free = [count for count in counts if count][:-1]  # the last follows from the total
+        variances += [count * (1 - count / total) for count in free]
+    chance = math.prod(1 / math.sqrt(max(4 * math.pi * variance, 1)) for variance in variances)
+    if chance > _NO_CHANCE and not is_diverse:
+        return None
+    moments = [f"{figure:.11e}" for row in s.moments[site] for figure in row]  # later digits depend on the rows' order
+    return facts.examples, *moments, *entries

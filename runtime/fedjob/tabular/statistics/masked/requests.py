@@ -1,0 +1,22 @@
+"""What the server asks of the sites under masks.  PURE"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request for one sum.
+
+    subject: "sites" counts the sites with rows, and "copies" those that have the same rows as all others.
+    checksum: for "copies", the sum of all sites' checksums. ranges: for "histograms", that of each numeric feature.
+    level, prefixes: for "ranks", the intervals to divide in each of `ranks.list_samples`.
+    """
+
+    subject: Literal["sites", "copies", "totals", "ranks", "histograms"] = "sites"
+    checksum: int = 0
+    ranges: tuple[tuple[float, float], ...] = ()
+    level: int = 0
+    prefixes: tuple[tuple[int, ...], ...] = ()

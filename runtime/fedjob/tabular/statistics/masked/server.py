@@ -1,0 +1,100 @@
+"""Statistics under masks: moments and Table 1 in a first round, histograms in a second.
+
+Each round asks for the totals, so that no checkpoint holds a small cell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from ....api.v1alpha1.workflows.statistics import Statistics, StatisticsOptions
+from ....errors import JobFailed
+from ....privacy.secure_aggregation.roster import to_json
+from ....telemetry import coverage
+from ....telemetry.records import Details, FeatureStatistics
+from ....tensors.tree import Block
+from ....workflows.peers import ServerPeers
+from ... import comparison
+from ...sums.cohort import ALL_SITES, Cohort, Query
+from ...sums.tasks import SUM
+from .. import histograms, missing, summaries
+from ..state import State
+from ..table_one import layout, markers, pooling, quartiles
+from . import ranks, release, totals
+from .requests import Request
+
+_FEWEST_SITES: Final = 3  # of two, each could subtract its own rows
+
+
+def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
+    """Yield a State after each round, whose details have the statistics."""
+    for number in range(s.round, w.rounds):
+        cohort = Cohort(peers, number, len(peers.clients), masked=True)
+        peers.describe(cohort.repeat_until_whole(partial(_run_round, peers, cohort, number, w.options)))
+        yield State(number + 1, {})
+
+
+def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
+    cohort.enrol(to_json(Request()))
+    _check_sites(cohort, options)
+    copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
+    pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
+    features = release.describe_features(pooled, options, cohort.sites)
+
+    tables = []
+    notes = []
+    if number == 0 and options.has_table_one:
+        columns = release.list_columns(pooled, options)
+        _add_quartiles(cohort, columns, options)
+        ungrouped = layout.describe_pooled_ungrouped(options, pooled.ungrouped)
+        tables.append(layout.tabulate_pooled(options, columns, features, ungrouped))
+        notes += [ungrouped, *markers.describe_lost_categories(options, {"any site": columns[0]})]
+        if not columns[0]:
+            notes.append(f"{layout.TITLE} is suppressed: all sites together have too few rows")
+    if number == 1 and features:
+        features = _add_histograms(cohort, features, pooled, options)
+
+    for note in filter(None, [*notes, *coverage.notes(features), missing.describe_bounds(features)]):
+        peers.warn("PartialStatistics", note)
+    compared = comparison.publish_masked(peers, are_copies=copies == len(cohort.sites))
+    return Details(statistics=tuple(features), tables=tuple(tables), comparison=compared)
+
+
+def _check_sites(cohort: Cohort, options: StatisticsOptions) -> None:
+    """Fail before any statistic is summed if too few sites have rows."""
+    found = _add_up(cohort, Request("sites"), 1).item()
+    if found < _FEWEST_SITES:
+        rows = f"rows with a value of {options.group_by.name!r}" if options.group_by else "rows"
+        what = f"{found} of {len(cohort.sites)} sites have {rows}"
+        raise JobFailed("QuorumNotMet", f"{what}, but pooled thresholds need {_FEWEST_SITES}; check the sites' data")
+
+
+def _add_quartiles(cohort: Cohort, columns: Sequence[dict[str, Any]], options: StatisticsOptions) -> None:
+    """Give each column the quartiles of the features whose moments it shows."""
+
+    def count(level: int, prefixes: tuple[tuple[int, ...], ...]) -> Block:
+        return _add_up(cohort, Request("ranks", level=level, prefixes=prefixes), sum(map(len, prefixes)), ranks.PARTS)
+
+    samples = ranks.list_samples(options)
+    sizes = [pooling.select(columns[column], feature, None).count for feature, column in samples]
+    found = ranks.find_quartiles(count, [size if size >= quartiles.FEWEST else 0 for size in sizes])
+    for (feature, column), own in zip(samples, found, strict=True):
+        if own:
+            columns[column].setdefault(quartiles.KEY, {})[str(feature)] = [own]
+
+
+def _add_histograms(
+    cohort: Cohort, features: Sequence[FeatureStatistics], pooled: totals.Totals, options: StatisticsOptions
+) -> list[FeatureStatistics]:
+    pairs = zip(options.numeric_features, features, strict=True)
+    ranges = tuple(histograms.choose_range(feature, found.overall) for feature, found in pairs)
+    width = options.bins + 2 + len(summaries.TRAITS)
+    tallies = _add_up(cohort, Request("histograms", ranges=ranges), len(features), width)
+    return [release.add_histogram(*each, pooled, options) for each in zip(features, ranges, tallies, strict=True)]
+
+
+def _add_up(cohort: Cohort, request: Request, *shape: int) -> Block:
+    sums = dict(cohort.collect(Query(SUM, to_json(request)), shape, lambda found: bool((found >= 0).all())))
+    return sums[ALL_SITES]

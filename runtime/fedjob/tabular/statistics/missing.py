@@ -1,0 +1,72 @@
+"""Counts of values from which a small number of missing values would follow.  PURE
+
+The server needs the exact counts to pool means. It publishes a lower bound instead, which depends only on the number of
+rows and on counts that are not small.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from ...base.text.formatting import names_text
+from ...telemetry.records import FeatureStatistics, Moments
+
+
+class Count(NamedTuple):
+    """A number of values that may be published."""
+
+    value: int
+    is_bound: bool = False
+
+
+@dataclass(frozen=True)
+class BoundedMoments(Moments):
+    """An exact mean and variance, with a lower bound in place of their count."""
+
+    count_is_bound: bool = True
+
+
+def is_small(count: int, min_count: int) -> bool:
+    """Return whether a count must not be published."""
+    return 0 < count < min_count
+
+
+def is_evident(count: int, rows: int, min_count: int) -> bool:
+    """Return whether hiding a count would reveal it, as no other is both large enough and less than the rows."""
+    return count == min_count == rows - 1
+
+
+def protect_count(parts: Sequence[tuple[int, int]], min_count: int) -> Count:
+    """Return the count to publish of at least `min_count` values. parts: the values and the rows of disjoint sets."""
+    counts = [
+        Count(rows - min_count, is_bound=True) if is_small(rows - count, min_count) else Count(count)
+        for count, rows in parts
+    ]
+    total = add_counts(counts)
+    return Count(max(total.value, min_count), is_bound=True) if total.is_bound else total
+
+
+def add_counts(counts: Collection[Count]) -> Count:
+    """Return the count of disjoint sets together."""
+    return Count(sum(each.value for each in counts), any(each.is_bound for each in counts))
+
+
+def describe_moments(row: Sequence[Any], published: Count) -> Moments:
+    """Return the record of count, mean and sum of squared deviations."""
+    count, mean, squares = row
+    kind = BoundedMoments if published.is_bound else Moments
+    return kind(published.value, mean, squares / (count - 1))
+
+
+def describe_bounds(features: Sequence[FeatureStatistics]) -> str:
+    """Return a warning that names the features whose counts are bounds, or ""."""
+    names = [
+        feature.name
+        for feature in features
+        if any(isinstance(each, BoundedMoments) for each in (feature.overall, *feature.sites.values()))
+    ]
+    if not names:
+        return ""
+    return f"{names_text(names)}: the number of values is a lower bound, to hide that of the few missing ones"
