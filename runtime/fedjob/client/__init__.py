@@ -227,11 +227,13 @@ def train_trees(
     return take_part(joined(), features, labels, weights, validation)
 
 
-def fit_regression(table: Any) -> None:
+def fit_regression(table: Any, *, terms: Callable[[Any], Any] | None = None) -> None:
     """Take part in a job whose workflow is `Regression`, until it is complete. It joins the job if necessary.
 
     table: with the columns that `spec.workflow.options` names: a table of pandas, polars or pyarrow, or a dict of
     columns. Rows that lack one of their values are left out.
+    terms: with the option `scriptTerms`, a function that takes rows of a pandas table and returns further columns of
+    the model as a data frame, such as formulaic's model matrix. Each row's terms must follow from that row alone.
 
     If the table is unusable, or so small that its sums could disclose its rows, the site declines with this reason,
     and raises ValueError once the job is complete. Raises LocalProtocolError in a job of another workflow, and whatever
@@ -241,7 +243,7 @@ def fit_regression(table: Any) -> None:
     """
     from ..tabular.regression.site.participant import take_part
 
-    take_part(joined(), table)
+    take_part(joined(), table, terms)
 
 
 def skip(reason: str) -> Receipt:

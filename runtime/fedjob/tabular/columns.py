@@ -24,6 +24,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EXACT = 2**53  # float64 has every integer up to this
 _CONVERT = "convert it, with NaN for missing values"
 _ENCODE = ". For categories that are the same at every site, use pandas.get_dummies"
+_ANSWERS: dict[Value, float] = {"no": 0, "yes": 1, "false": 0, "true": 1, None: np.nan}
 LIST_CATEGORIES = ". If it is categorical, list its categories in the job"
 
 
@@ -90,6 +91,12 @@ def plain_numbers(column: Any, what: str, advice: str = "") -> Block:
     if unit != NUMBER:
         raise ValueError(f"{what} has dates or durations; convert them to numbers, in the same way at every site")
     return np.where(np.isnan(values), np.nan, values)  # with one pattern of bits
+
+
+def read_yes_or_no(column: Any, what: str) -> Block | None:
+    """Return a column of yes and no, or true and false, as 1 and 0; None if it has other values. Raises ValueError."""
+    words = [value.strip().lower() if isinstance(value, str) else value for value in _plain_values(column, what)]
+    return np.array([_ANSWERS[word] for word in words], np.float64) if _ANSWERS.keys() >= set(words) else None
 
 
 def _plain_values(column: Any, what: str) -> list[Value]:

@@ -54,6 +54,11 @@ def is_comparable(profile: Profile) -> bool:
     return profile.count >= _FEWEST and not math.isnan(profile.mean)
 
 
+def is_distinctive(profile: Profile) -> bool:
+    """Return whether another site is unlikely to have the same values by chance, as it can with a few yes and no."""
+    return profile.deviation > 0 and (profile.count >= _MANY or not _is_binary(profile))
+
+
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
     """Return two sides whose z-scores are opposite, or no sites. The first is smaller, unless there is no majority."""
     z_scores = {site: np.ravel(own) for site, own in sorted(effects.items())}

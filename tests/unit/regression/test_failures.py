@@ -6,16 +6,9 @@ from unittest import mock
 
 import pytest
 
-from fedjob.errors import JobFailed
 from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Faults
-from harness.regression import PREDICTORS, SMOKING, assert_pooled, describe_model, hospitals, run, table_of
-
-
-def fail(tables, options, **more):
-    with pytest.raises(JobFailed) as caught:
-        run(tables, options, **more)
-    return f"{caught.value.reason}: {caught.value.message}"
+from harness.regression import PREDICTORS, SMOKING, assert_pooled, describe_model, fail, hospitals, run, table_of
 
 
 def with_column(family, column):
@@ -31,6 +24,8 @@ def with_column(family, column):
         ("Logistic", 0, "Collinearity: extra is the same in all rows"),
         ("Logistic", lambda t: t["y"], "Separation: the outcome of some rows is predicted perfectly by extra,"),
         ("Logistic", lambda t: t["y"] & (t.index < 30), "Separation: the outcome of some rows is predicted perfectly by extra,"),
+        ("Cox", lambda t: len(t) / 7, "Collinearity: extra is the same in all rows at risk of each site"),
+        ("Cox", lambda t: ~t["y"], "Separation: the outcome of some rows is predicted perfectly by extra,"),
         ("Poisson", lambda t: (t["y"] == 0) & (t.index > 30), "Separation: the outcome of some rows is predicted perfectly by extra,"),
     ],
 )  # fmt: skip
@@ -45,12 +40,9 @@ def test_a_reference_without_rows_is_a_possible_cause():
     )
 
 
-@pytest.mark.integration
-def test_a_site_without_events_is_named_if_it_has_an_effect():
-    tables = hospitals("Logistic")
-    tables["b"]["y"] = False
-    assert "perfectly by (site b)," in fail(tables, describe_model("Logistic", siteEffects=True))
-    assert "y is 0 in all rows" in fail({"b": tables["b"]}, describe_model("Logistic"))
+@pytest.mark.parametrize("family", ["Logistic", "Cox"])
+def test_no_events_give_no_result(family):
+    assert "y is 0 in all rows" in fail({"b": hospitals(family)["b"].assign(y=False)}, describe_model(family))
 
 
 def test_too_few_iterations_give_no_result():
@@ -77,6 +69,7 @@ def test_a_site_declines_and_the_others_are_fitted(change, said):
     [warning] = result.warnings
     assert said in warning.message
     assert "SECRET" not in warning.message
+    assert "drop" not in warning.message
     assert_pooled(table_of(result.history), tables, options)
 
 
@@ -117,6 +110,8 @@ def test_rows_that_change_during_the_fit_give_no_result():
         ({"own_effects": ("b",)}, "the sums of single sites"),
         ({"iteration": 51}, "more iterations"),
         ({"centres": (0.0,)}, "another model"),
+        ({"subject": "Residuals"}, "no robust standard errors"),
+        ({"subject": "Leverage"}, "no pooled thresholds"),
     ],
 )
 def test_a_site_answers_only_what_its_own_job_asks(change, said):

@@ -14,7 +14,7 @@ from fedjob.telemetry.records import Table
 from fedjob.telemetry.table_csv import write_csv
 from fedjob.testing import Crash, Faults
 from harness.masking import MASKS
-from harness.regression import assert_pooled, describe_model, hospitals, run, table_of
+from harness.regression import assert_pooled, describe_model, fit_pooled, hospitals, run, table_of
 
 FAMILIES = ("Linear", "Logistic", "Poisson")
 
@@ -48,6 +48,55 @@ def test_law_units_and_origins_of_columns_do_not_matter(seed):
     tables = {site: table.assign(age=(table["age"] + origin) * unit) for site, table in tables.items()}
     options = describe_model(family, siteEffects=bool(seed % 2))
     assert_pooled(table_of(run(tables, options).history), tables, options)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("family", "more"),
+    [
+        ("Linear", {"weights": "w", "standardErrors": "Model"}),
+        ("Linear", {"weights": "w", "siteEffects": True}),
+        ("Logistic", {"weights": "w"}),
+        ("Poisson", {"standardErrors": "Robust"}),
+        ("Cox", {}),
+    ],
+)
+def test_weights_offsets_and_the_covariance_are_those_of_statsmodels(family, more):
+    tables, options = hospitals(family), describe_model(family, offset="shift", **more)
+    result = run(tables, options)
+    assert_pooled(table_of(result.history), tables, options)
+    expected = fit_pooled(tables, options).cov_params()
+    np.testing.assert_allclose(result.history[0].details.estimates.covariance, expected, rtol=1e-6)
+    assert result.warnings == ()
+
+
+@pytest.mark.integration
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("privacy", [{"privacy": MASKS}, {}], ids=["masks", "plain"])
+@pytest.mark.parametrize(("family", "outcome"), [("Logistic", 0), ("Logistic", 1), ("Poisson", 0)])
+def test_a_site_whose_effect_is_infinite_is_left_out_and_named(family, outcome, privacy):
+    tables, options = hospitals(family), describe_model(family, siteEffects=True, standardErrors="Robust")
+    result = run({"a": tables.pop("a").assign(y=outcome), **tables}, options, **privacy)
+    assert_pooled(table_of(result.history), tables, options)
+    estimates = result.history[0].details.estimates
+    assert [each.site for each in estimates.omitted] == ["a"]
+    assert estimates.events == pd.concat(tables.values()).dropna().y.sum()
+    assert [each.category for each in estimates.effects if each.value is None] == ["never", "b"]
+
+
+@pytest.mark.parametrize(
+    ("words", "more"), [(["no", "Yes"], {}), ([2, 1], {"outcomeCategories": ["2", "1"]})], ids=["yes", "codes"]
+)
+def test_an_outcome_need_not_be_0_and_1(words, more):
+    table = hospitals("Logistic")["a"]
+    coded = run({"a": table.assign(y=np.take(words, table.y.astype(int)))}, describe_model("Logistic", **more))
+    assert table_of(coded.history).columns == table_of(run({"a": table}, describe_model("Logistic")).history).columns
+
+
+def test_overdispersed_counts_cause_a_warning():
+    table = hospitals("Poisson")["a"]
+    [warning] = run({"a": table.assign(y=4 * table.y)}, describe_model("Poisson")).warnings
+    assert warning.reason == "Overdispersion"
 
 
 def test_a_column_far_from_zero_keeps_its_precision():

@@ -81,6 +81,14 @@ REGRESSION_PARAMETERS: Final = Limit(
     "The answer of a site has a sum for each pair of them",
     "The job is invalid",
 )
+TERM_NAME: Final = Limit(
+    "Regression",
+    "Name of a term that the script computes",
+    200,
+    "characters",
+    "A site sends the names in the meta of one result",
+    "The site declines",
+)
 
 SERIES_JOBS: Final = Limit(
     "Series of jobs",

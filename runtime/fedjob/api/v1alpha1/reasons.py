@@ -509,8 +509,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Correct the line or the option that the message names, and submit the job again with --resume.",
             ),
             "ColumnsDiffer": Reason(
-                "The sites of a BoostedTrees job have different columns; the message names the site and the column.",
-                "Rename, add or drop that column, then resume the job.",
+                "The sites of a BoostedTrees job have different columns, or those of a Regression job different terms.",
+                "Give every site the same columns, knots and levels, then resume the job.",
             ),
             "OneClass": Reason(
                 "All training rows of a BoostedTrees job have the same label.",
@@ -528,6 +528,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Separation": Reason(
                 "Some terms of a Regression job predict the outcome perfectly, so their estimates are infinite.",
                 "Drop a predictor that the message names, or merge its categories, then submit the job again.",
+            ),
+            "TooFewRows": Reason(
+                "With pooled thresholds, the result could disclose a few rows, or fewer than three sites have rows.",
+                "Merge rare categories, use fewer terms or add sites, then submit the job again.",
             ),
             "NotConverged": Reason(
                 "A Regression job has not converged within its iterations.",

@@ -52,6 +52,6 @@ def find_null_intercept(family: Family, outcome: float, exposure: float) -> floa
         return outcome / exposure
     if outcome <= 0:
         return None
-    if family == "Poisson":
+    if family != "Logistic":
         return math.log(outcome / exposure)
     return math.log(outcome / (exposure - outcome)) if outcome < exposure else None

@@ -1,19 +1,55 @@
-"""The two kinds of sums over rows, and their form as a flat array.  PURE"""
+"""The kinds of sums over rows, and their form as a flat array.  PURE"""
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 
+from ...api.v1alpha1.workflows.regression import Family
 from ...tensors.tree import Block
+
+OUT_OF_RANGE: Final = 1e70  # as a deviance: the coefficients are too large to compute it
+
+
+def sum_products(columns: Block, weights: Block | float = 1.0) -> Block:
+    """Return XᵀWX for columns [columns, rows].
+
+    Without BLAS, whose sums depend on its threads: under masks, a restarted site must repeat its very answer.
+    """
+    products = np.zeros((len(columns), len(columns)))
+    for at, column in enumerate(columns):
+        weighted = weights * column
+        products[at, at:] = products[at:, at] = [(weighted * other).sum() for other in columns[at:]]
+    return products
+
+
+def count_triangle(size: int) -> int:
+    """Return the length of a packed matrix with this many rows."""
+    return size * (size + 1) // 2
+
+
+def pack_triangle(matrix: Block) -> Block:
+    """Return one triangle of a symmetric matrix, flat."""
+    return matrix[np.triu_indices(len(matrix))]
+
+
+def unpack_triangle(numbers: Block) -> Block:
+    """Return what `pack_triangle` has packed."""
+    size = math.isqrt(2 * len(numbers))
+    triangle = np.zeros((size, size))
+    triangle[np.triu_indices(size)] = numbers
+    return triangle + np.triu(triangle, 1).T
 
 
 @dataclass(frozen=True)
 class Totals:
     """The sums before the first iteration.
 
-    incomplete: rows that are left out, as they lack a value. exposure: 1 for each row if the model has none.
+    incomplete: rows that are left out, as they lack a value or have no weight. outcome, exposure: weighted; a row's
+    exposure is 1 if the model has none.
     columns: of the design matrix, without the intercept and the effects of sites.
     """
 
@@ -40,6 +76,53 @@ class Totals:
 
 
 @dataclass(frozen=True)
+class Survey:
+    """The sums with which the server checks the rows and compares the sites. None is weighted.
+
+    events: the sum of the outcome. informative_sites: number of those whose rows affect the fit. copies: number of those
+    that find that all sites have their rows. encodings: digests of knots and levels.
+    sizes: [sites, 2], rows and events of each site, if they have effects. products: of the intercept, the design's
+    columns and the further ones, all centred.
+    """
+
+    events: float
+    sites_with_rows: float
+    informative_sites: float
+    copies: float
+    encodings: float
+    squared_encodings: float
+    sizes: Block
+    products: Block
+
+    @property
+    def rows(self) -> float:
+        """Number of rows."""
+        return float(self.products[0, 0])
+
+    def is_possible(self, family: Family) -> bool:
+        """Return whether some rows can have these counts."""
+        most_events = math.inf if family == "Poisson" else self.rows
+        return self.rows >= 1 and self.rows.is_integer() and (family == "Linear" or 0 <= self.events <= most_events)
+
+    def flatten(self) -> Block:
+        """Return all numbers, with one triangle of the products."""
+        *counts, sizes, products = vars(self).values()
+        return np.concatenate([counts, sizes.ravel(), pack_triangle(products)])
+
+    @staticmethod
+    def count_numbers(sites: int, columns: int) -> int:
+        """Return the length of the flat form."""
+        return 6 + 2 * sites + count_triangle(1 + columns)
+
+    @classmethod
+    def unflatten(cls, numbers: Block, sites: int) -> Survey:
+        """Return what `flatten` has written."""
+        counts, sizes, products = np.split(numbers, [6, 6 + 2 * sites])
+        fields = [*counts.tolist(), sizes.reshape(sites, 2), unpack_triangle(products)]
+        return cls(*fields)
+
+
+@dataclass(frozen=True)
 class Derivatives:
     """The sums of an iteration: the deviance, the score Xᵀ(y - μ) and the information XᵀWX."""
 
@@ -49,16 +132,14 @@ class Derivatives:
 
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the information."""
-        return np.concatenate([[self.deviance], self.score, self.information[np.triu_indices(len(self.score))]])
+        return np.concatenate([[self.deviance], self.score, pack_triangle(self.information)])
 
     @staticmethod
     def count_numbers(parameters: int) -> int:
         """Return the length of the flat form."""
-        return 1 + parameters + parameters * (parameters + 1) // 2
+        return 1 + parameters + count_triangle(parameters)
 
     @classmethod
     def unflatten(cls, numbers: Block, parameters: int) -> Derivatives:
         """Return what `flatten` has written."""
-        triangle = np.zeros((parameters, parameters))
-        triangle[np.triu_indices(parameters)] = numbers[1 + parameters :]
-        return cls(float(numbers[0]), numbers[1 : 1 + parameters], triangle + np.triu(triangle, 1).T)
+        return cls(float(numbers[0]), numbers[1 : 1 + parameters], unpack_triangle(numbers[1 + parameters :]))

@@ -1,7 +1,7 @@
 """Options and traits of regression."""
 
 from collections.abc import Iterator, Sequence
-from typing import Literal
+from typing import Final, Literal
 
 from pydantic import Field
 
@@ -9,10 +9,11 @@ from fedjob.api.limits import REGRESSION_PARAMETERS
 from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
 from fedjob.api.v1alpha1.fields import Broken, Part, repeated
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
-from fedjob.api.v1alpha1.workflow import FewestSites, Workflow
-from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, repeated_categories
+from fedjob.api.v1alpha1.workflow import FewestSites, Threshold, Workflow
+from fedjob.api.v1alpha1.workflows.tabular import Category, ColumnName, ThresholdOptions, is_unset, repeated_categories
 
-Family = Literal["Linear", "Logistic", "Poisson"]
+Family = Literal["Linear", "Logistic", "Poisson", "Cox"]
+LEAST_COUNT: Final = 3  # the sum and the sum of squares of two values reveal both
 
 
 class Predictor(Part):
@@ -39,21 +40,62 @@ class Predictor(Part):
         return tuple(f"{self.name}={category}" for category in self.categories[1:])
 
 
-class RegressionOptions(Part):
+class RegressionOptions(ThresholdOptions):
     """The model to fit."""
 
     family: Family = Field(
         description="Linear: least squares. Logistic: an outcome of 0 or 1, with odds ratios. Poisson: a count, with "
-        "rate ratios."
+        "rate ratios. Cox: the time to an event, stratified by site, with hazard ratios."
     )
-    outcome: ColumnName = Field(description="Name of the column to explain.")
+    outcome: ColumnName = Field(
+        description="Name of the column to explain. For Cox: whether the row's time ends with the event."
+    )
+    outcome_categories: tuple[Category, ...] | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        strict=False,
+        min_length=2,
+        max_length=2,
+        description="The two values of a binary outcome, the event last, such as [alive, dead]. Default: the outcome "
+        "is a number, yes or no, or true or false.",
+    )
+    time: ColumnName | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description="For Cox: the column with the time until the event or censoring. No time leaves a site.",
+    )
     predictors: tuple[Predictor, ...] = Field(
-        strict=False, min_length=1, max_length=128, description="Columns that explain it, besides an intercept."
+        default=(),
+        strict=False,
+        max_length=128,
+        description="Columns that explain it, besides an intercept. Required without scriptTerms.",
+    )
+    script_terms: bool | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description="Whether the script adds columns such as splines and interactions, with the argument terms of "
+        "fit_regression. Their names leave the site unmasked. Default: false.",
     )
     exposure: ColumnName | None = Field(
         default=None,
         description="For Poisson: the column with each row's time at risk, such as person-years. Its logarithm is the "
         "offset. Default: none.",
+    )
+    offset: ColumnName | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description="A column that is added to the linear predictor, with the coefficient 1. Default: none.",
+    )
+    weights: ColumnName | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description="The column with each row's weight, such as an inverse probability of treatment. Default: none.",
+    )
+    standard_errors: Literal["Model", "Robust"] | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        description="Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals. "
+        "Default: Robust with weights, else Model.",
     )
     site_effects: bool = Field(
         default=False,
@@ -62,6 +104,14 @@ class RegressionOptions(Part):
     )
     confidence: float = Field(default=0.95, ge=0.5, lt=1, description="Level of the confidence intervals.")
     max_iterations: int = Field(default=50, ge=2, le=200, description="Most steps of Newton's method.")
+    min_count: int | None = Field(
+        default=None,
+        exclude_if=is_unset,
+        ge=LEAST_COUNT,
+        le=1_000_000,
+        description="Fewest rows that any combination of the model's columns may set apart, checked by leverage. The "
+        f"fit needs about as many rows for each coefficient. Default: {LEAST_COUNT}.",
+    )
     min_category_rows: int = Field(
         default=3,
         ge=3,
@@ -72,13 +122,45 @@ class RegressionOptions(Part):
     @property
     def columns(self) -> tuple[str, ...]:
         """Names of all columns that the model reads."""
-        exposure = (self.exposure,) if self.exposure else ()
-        return self.outcome, *(predictor.name for predictor in self.predictors), *exposure
+        optional = filter(None, (self.time, self.exposure, self.weights, self.offset))
+        return self.outcome, *(predictor.name for predictor in self.predictors), *optional
+
+    @property
+    def terms(self) -> tuple[str, ...]:
+        """Names of the predictors' coefficients."""
+        return tuple(term for predictor in self.predictors for term in predictor.terms)
+
+    @property
+    def further_columns(self) -> dict[str, str]:
+        """Names of the other columns whose products with the terms are summed, by option."""
+        outcome = None if self.family == "Cox" else self.outcome
+        names = {"outcome": outcome, "exposure": self.exposure, "weights": self.weights, "offset": self.offset}
+        return {option: name for option, name in names.items() if name}
+
+    @property
+    def has_intercept(self) -> bool:
+        """Whether the model has an intercept. In a Cox model, each site's baseline hazard takes its place."""
+        return self.family != "Cox"
+
+    @property
+    def has_binary_outcome(self) -> bool:
+        """Whether the outcome must be 0 or 1."""
+        return self.family in ("Logistic", "Cox")
+
+    @property
+    def is_robust(self) -> bool:
+        """Whether the standard errors are robust."""
+        return self.standard_errors == "Robust" if self.standard_errors else self.weights is not None
+
+    @property
+    def strictest_count(self) -> int:
+        """The higher of minCount and minCategoryRows."""
+        return max(self.min_count or LEAST_COUNT, self.min_category_rows)
 
     @property
     def shared_parameters(self) -> int:
-        """Number of coefficients, without the effects of sites."""
-        return 1 + sum(len(predictor.terms) for predictor in self.predictors)
+        """Number of coefficients, without the script's terms and the effects of sites."""
+        return self.has_intercept + len(self.terms)
 
     def _broken_rules(self) -> Iterator[Broken]:
         names = [predictor.name for predictor in self.predictors]
@@ -87,10 +169,29 @@ class RegressionOptions(Part):
             yield Broken(("outcome",), self.outcome, "a column that is not among the predictors")
         if self.exposure is not None and self.family != "Poisson":
             yield Broken(("exposure",), self.exposure, "a value only with the family Poisson")
+        if not (names or self.script_terms):
+            yield Broken(("predictors",), None, "at least one predictor, or scriptTerms: true")
+        for rule in repeated_categories(self.outcome_categories or ()):
+            yield Broken(("outcomeCategories",), rule.given, rule.allowed)
+        if self.site_effects and self.is_pooled:
+            yield Broken(("siteEffects",), True, "false with thresholds: Pooled, which allows no results by site")
+        yield from self._broken_cox_rules(names)
+
+    def _broken_cox_rules(self, predictors: Sequence[str]) -> Iterator[Broken]:
+        if self.family != "Cox":
+            if self.time is not None:
+                yield Broken(("time",), self.time, "a value only with the family Cox")
+            return
+        if self.time is None:
+            yield Broken(("time",), None, "the column with the follow-up time, for the family Cox")
+        elif self.time in (self.outcome, self.weights, self.offset, *predictors):
+            yield Broken(("time",), self.time, "a column that the model does not use otherwise")
+        if self.site_effects:
+            yield Broken(("siteEffects",), True, "false with the family Cox, which is stratified by site")
 
 
 class Regression(Workflow):
-    """Linear, logistic and Poisson regression, with the estimates and standard errors of the pooled rows."""
+    """Linear, logistic, Poisson and Cox regression, with the estimates and standard errors of the pooled rows."""
 
     traits = Traits(
         model=Model.NONE,
@@ -105,7 +206,7 @@ class Regression(Workflow):
     )
 
     type: Literal["Regression"] = Field(default="Regression", description="Algorithm of the workflow.")
-    rounds: int = Field(ge=1, le=1, description="Always 1: all iterations of the fit are in one round.")
+    rounds: int = Field(default=1, ge=1, le=1, description="Always 1: all iterations of the fit are in one round.")
     options: RegressionOptions = Field(description="Options of the workflow.")
 
     def _broken_rules(self) -> Iterator[Broken]:
@@ -131,13 +232,23 @@ class Regression(Workflow):
             return FewestSites(1, "workflow.options.siteEffects: sites get a coefficient that describes one site")
         return results
 
+    def find_threshold(self) -> Threshold:
+        """See `Workflow.find_threshold`."""
+        return Threshold(self.options.min_count or LEAST_COUNT, self.options.is_pooled)
+
     def describe_disclosure(self) -> Disclosure:
         """See `Workflow.describe_disclosure`."""
         options = self.options
         site_effects = "the effects of the sites still reveal this site's number of rows and column totals"
+        when = f"in each of up to {options.max_iterations} iterations of a regression"
+        results = f"{when}, {RESULTS[Sends.CROSS_PRODUCTS]}"
+        if options.family == "Cox":
+            results += "; the number of events, but none of their times"
+        if options.script_terms:
+            results += "; the script adds further columns, whose names are never masked"
         return Disclosure(
-            results=f"in each of up to {options.max_iterations} iterations of a regression, {RESULTS[Sends.CROSS_PRODUCTS]}",
-            product="the coefficients and the job's report",
+            results=results,
+            product="the coefficients, their covariance and the job's report",
             reveals="the sums include cross-tabulations of the categories, in which a cell can count a single person; "
             "a dishonest server can also concentrate a sum on a few records",
             despite_masks=site_effects if options.site_effects else "",

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-import numpy as np
-
+from ....api.result import Absence
 from ....api.v1alpha1.workflows.regression import Regression, RegressionOptions
 from ....base.text.absences import grouped
-from ....errors import JobFailed
-from ....privacy.secure_aggregation.roster import to_json
-from ....telemetry.records import Details, RoundRecord, Table
-from ....tensors.tree import Block
+from ....telemetry.records import Details, Missing, RoundRecord, Table
 from ....workflows.peers import ServerPeers
 from ...sums.cohort import Cohort
-from .. import families
-from ..sums import Derivatives, Totals
-from ..tasks import Request
-from . import newton
-from .coefficients import Fit, name_terms, tabulate
+from .coefficients import describe_empty_sites, summarize, tabulate
+from .differences import compare_sites
+from .disclosure import check_pooled_design
+from .fitting import Fit, fit_model
+from .sample import ask_for_sample
 
 
 @dataclass(frozen=True)
@@ -40,40 +37,45 @@ def server(peers: ServerPeers, s: State, w: Regression, *, masked: bool = False)
     if s.round > 0:
         return
     cohort = Cohort(peers, 0, len(peers.clients) if masked else w.quorum or 1, masked=masked)
-    fit = cohort.repeat_until_whole(lambda: _fit(cohort, w.options))
-    if cohort.left_out:
-        peers.warn("PartialStatistics", f"the regression is without the rows of {grouped(cohort.left_out.items())}")
-    peers.describe(Details(tables=(tabulate(fit, w.options, sorted(cohort.left_out)),)))
+    peers.describe(cohort.repeat_until_whole(lambda: _analyze(peers, cohort, w.options)))
     yield State(1)
 
 
-def _fit(cohort: Cohort, options: RegressionOptions) -> Fit:
-    cohort.enrol(to_json(Request()))
-    terms = name_terms(options, cohort.sites)
-    own_effects = cohort.sites[1:] if options.site_effects else ()
-    totals = Totals.unflatten(
-        cohort.add_up(to_json(Request()), Totals.count_numbers(options.shared_parameters - 1)).total
-    )
-    if not (totals.rows > len(terms) and totals.exposure > 0):  # no honest site takes part with so few
-        raise JobFailed("SumNotOpened", f"one of {', '.join(cohort.sites)} has sent totals that are no sums over rows")
-    centres = totals.columns / totals.rows
+def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions) -> Details:
+    sample = ask_for_sample(cohort, options)
+    comparison = compare_sites(peers, cohort, sample, options)  # first, as it may explain why the fit fails
+    if options.is_pooled:
+        check_pooled_design(cohort, sample, options)
+    fit = fit_model(cohort, sample, options)
 
-    def differentiate(iteration: int, coefficients: Block) -> Derivatives:
-        request = Request(iteration, tuple(centres.tolist()), tuple(coefficients.tolist()), own_effects)
-        return Derivatives.unflatten(
-            cohort.add_up(to_json(request), Derivatives.count_numbers(len(terms))).total, len(terms)
-        )
+    omitted = _report_omitted_sites(peers, cohort, fit)
+    if empty := describe_empty_sites(sample, fit):
+        peers.warn("PartialStatistics", f"{empty}; check that every site has the model's columns")
+    if _is_overdispersed(fit, options):
+        what = f"{options.outcome!r} varies more than a Poisson model assumes, so the standard errors are too small"
+        peers.warn("Overdispersion", f"{what}; set spec.workflow.options.standardErrors to Robust")
+    table = tabulate(fit, sample, options, omitted)
+    return Details(tables=(table,), comparison=comparison, estimates=summarize(table, fit, sample, options, omitted))
 
-    intercept = families.find_null_intercept(options.family, totals.outcome, totals.exposure)
-    if intercept is None:
-        what = f"{options.outcome} is {totals.outcome / totals.rows:g} in all rows"
-        raise JobFailed("Separation", f"{what}, so no finite estimate exists; check how the outcome is coded")
-    first = np.zeros(len(terms))
-    first[0] = intercept
 
-    freedom = totals.rows - len(terms) if options.family == "Linear" else None
-    maximum = newton.maximize(newton.Problem(terms, differentiate, freedom), first, options.max_iterations)
-    return Fit(maximum, centres, totals, cohort.sites)
+def _report_omitted_sites(peers: ServerPeers, cohort: Cohort, fit: Fit) -> tuple[Missing, ...]:
+    """Warn of the sites whose rows are not in a fit, and return them."""
+    absences = dict(cohort.left_out)
+    for site, outcome in fit.uniform_sites.items():
+        reason, events = ("OnlyEvents", "only events") if outcome else ("NoEvents", "no events")
+        absences[site] = Absence(reason, f"it has {events}, so its site effect is infinite")
+    if absences:
+        peers.warn("PartialStatistics", f"the regression is without the rows of {grouped(absences.items())}")
+    return tuple(Missing(site, why.reason, why.message, why.cause) for site, why in sorted(absences.items()))
+
+
+def _is_overdispersed(fit: Fit, options: RegressionOptions) -> bool:
+    """Return whether default standard errors rest on a Poisson variance that the deviance clearly contradicts."""
+    if options.family != "Poisson" or options.standard_errors or options.weights:
+        return False
+    freedom = fit.residual_freedom
+    # The deviance of a Poisson count has a mean of at most 1.16, and a variance of about 2.
+    return fit.deviance > 1.2 * freedom + 5 * math.sqrt(2 * freedom)
 
 
 def select_site_tables(history: Sequence[RoundRecord], site: str, _sites: Sequence[str]) -> Sequence[Table]:

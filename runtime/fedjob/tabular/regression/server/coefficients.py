@@ -1,10 +1,10 @@
-"""The result of a regression as a table: estimates, standard errors, Wald intervals and ratios.  PURE"""
+"""The result of a regression as a table of coefficients, and as a paper reports it.  PURE"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from statistics import NormalDist
 from typing import Final
 
@@ -12,46 +12,23 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....base.text.formatting import count_text, metric_text, names_text, plural
-from ....telemetry.records import Table
-from ....tensors.tree import Block
-from ..sums import Totals
+from ....telemetry.records import Estimate, Estimates, Missing, Table
 from . import student_t
-from .newton import Maximum
+from .disclosure import explain_unsafe_covariance
+from .fitting import Fit, name_effect
+from .sample import Sample
 
-_RATIOS: Final = {"Logistic": "odds ratio", "Poisson": "rate ratio"}
-
-
-@dataclass(frozen=True)
-class Fit:
-    """A fitted model. maximum: for the columns minus their `centres`. sites: whose rows it has, sorted."""
-
-    maximum: Maximum
-    centres: Block
-    totals: Totals
-    sites: Sequence[str]
-
-    @property
-    def residual_freedom(self) -> float:
-        """Rows minus coefficients."""
-        return self.totals.rows - len(self.maximum.coefficients)
+_RATIOS: Final = {"Logistic": "odds ratio", "Poisson": "rate ratio", "Cox": "hazard ratio"}
+_ABBREVIATIONS: Final = {"Logistic": "OR", "Poisson": "RR", "Cox": "HR"}
 
 
-def name_terms(options: RegressionOptions, sites: Sequence[str]) -> list[str]:
-    """Return the names of the coefficients, in their order. The first site is the reference of the others."""
-    terms = ["(intercept)"]
-    for predictor in options.predictors:
-        terms += predictor.terms
-    if options.site_effects:
-        terms += [f"(site {site})" for site in sites[1:]]
-    return terms
-
-
-def tabulate(fit: Fit, options: RegressionOptions, left_out: Sequence[str]) -> Table:
-    """Return the table of a fit. left_out: the job's other sites."""
-    estimates, errors = _undo_centring(fit)
+def tabulate(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing]) -> Table:
+    """Return the estimates, standard errors, Wald intervals and ratios. omitted: the job's other sites."""
+    estimates = fit.coefficients
+    errors = np.sqrt(np.maximum(fit.covariance.diagonal(), 0))
     with np.errstate(divide="ignore", invalid="ignore"):  # a perfect linear fit has no error
         statistics = (estimates / errors).tolist()
-    if options.family == "Linear":
+    if options.family == "Linear" and not options.is_robust:
         critical = student_t.find_critical_value(options.confidence, fit.residual_freedom)
         p_values = [t if math.isnan(t) else student_t.find_p_value(t, fit.residual_freedom) for t in statistics]
     else:
@@ -66,26 +43,99 @@ def tabulate(fit: Fit, options: RegressionOptions, left_out: Sequence[str]) -> T
     return Table(
         title=f"{options.family} regression of {options.outcome}",
         columns={name: tuple(values.tolist()) for name, values in columns.items()},
-        rows=tuple(name_terms(options, fit.sites)),
-        note=_write_note(fit, options, left_out),
+        rows=fit.terms,
+        note=_write_note(fit, sample, options, omitted),
     )
 
 
-def _undo_centring(fit: Fit) -> tuple[Block, Block]:
-    """Return the estimates and standard errors for the original columns. Only those of the intercept differ."""
-    change = np.eye(len(fit.maximum.coefficients))
-    change[0, 1 : 1 + len(fit.centres)] = -fit.centres
-    covariance = change @ fit.maximum.covariance @ change.T
-    return change @ fit.maximum.coefficients, np.sqrt(covariance.diagonal())
+def summarize(
+    table: Table, fit: Fit, sample: Sample, options: RegressionOptions, omitted: tuple[Missing, ...]
+) -> Estimates:
+    """Return the effects in a fit's table, with their references, the size of the sample and the covariance."""
+    sentences = [*_describe_method(options), describe_empty_sites(sample, fit)]
+    if incomplete := _describe_incomplete_rows(sample, options):
+        sentences.append(f"Besides these rows, {incomplete}")
+    if withheld := explain_unsafe_covariance(sample, options.strictest_count):
+        sentences.append(f"The covariance matrix is not saved: {withheld}")
+    return Estimates(
+        title=table.title,
+        ratio=_ABBREVIATIONS.get(options.family, ""),
+        confidence=options.confidence,
+        effects=tuple(_read_effect(table, options, each) for each in _list_effects(fit, sample, options)),
+        rows=fit.rows,
+        events=_count_events(fit, options),
+        sites=fit.sites,
+        omitted=omitted,
+        note=_join(sentences),
+        terms=fit.terms,
+        covariance=() if withheld else tuple(map(tuple, ((fit.covariance + fit.covariance.T) / 2).tolist())),
+    )
 
 
-def _write_note(fit: Fit, options: RegressionOptions, left_out: Sequence[str]) -> str:
-    rows = f"{count_text(fit.totals.rows)} rows of {plural(len(fit.sites), 'site')}"
-    if left_out:
-        rows += f", without {names_text(left_out, 8)}"
-    if fit.totals.incomplete:
-        rows += f"; {count_text(fit.totals.incomplete)} more lack a value and are left out"
-    sentences = [rows, f"{100 * options.confidence:g} % confidence intervals"]
+def describe_empty_sites(sample: Sample, fit: Fit) -> str:
+    """Return how many sites have no complete row, or "". Only pooled thresholds admit them, and masks hide which."""
+    empty = len(fit.sites) - round(sample.survey.sites_with_rows) if sample.survey else 0
+    return f"{empty} of the {len(fit.sites)} sites had no complete row" if empty > 0 else ""
+
+
+def _list_effects(fit: Fit, sample: Sample, options: RegressionOptions) -> Iterator[Estimate]:
+    """Yield the rows of a paper's table, without their numbers."""
+    for predictor in options.predictors:
+        if predictor.categories is None:
+            yield Estimate(predictor.name, predictor.name)
+        for category in predictor.categories or ():
+            yield Estimate(f"{predictor.name}={category}", predictor.name, category)
+    for term in sample.terms[len(options.terms) :]:
+        yield Estimate(term, term)
+    for site in fit.sites if options.site_effects else ():
+        yield Estimate(name_effect(site), "site", site)
+
+
+def _read_effect(table: Table, options: RegressionOptions, effect: Estimate) -> Estimate:
+    if effect.term not in table.rows:  # a reference
+        return effect
+    ratio = _RATIOS.get(options.family)
+    names = (ratio, "ratio lower", "ratio upper") if ratio else ("coefficient", "lower", "upper")
+    at = table.rows.index(effect.term)
+    value, low, high = (table.columns[name][at] for name in names)
+    return replace(effect, value=value, low=low, high=high, p=table.columns["p"][at])
+
+
+def _count_events(fit: Fit, options: RegressionOptions) -> int | None:
+    """Return the number of events, unless it shows that only a few rows are censored."""
+    if fit.events is None or (options.family == "Cox" and 0 < fit.rows - fit.events < options.strictest_count):
+        return None
+    return round(fit.events)
+
+
+def _describe_method(options: RegressionOptions) -> Iterator[str]:
+    if options.family == "Cox":
+        yield "Stratified by site, with Efron's method for ties"
+    if options.outcome_categories:
+        yield f"Event: {options.outcome}={options.outcome_categories[1]}"
+    if options.weights:
+        yield f"Weighted by {options.weights}"
+    if options.offset:
+        yield f"Offset: {options.offset}"
+    if options.is_robust:
+        yield "Robust (sandwich) standard errors"
+
+
+def _describe_incomplete_rows(sample: Sample, options: RegressionOptions) -> str:
+    count = sample.totals.incomplete
+    if not count:
+        return ""
+    shown = count_text(count) if count >= options.strictest_count else f"fewer than {options.strictest_count}"
+    return f"{shown} more lack a value{' or a positive weight' if options.weights else ''} and are left out"
+
+
+def _write_note(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing]) -> str:
+    rows = f"{count_text(fit.rows)} rows of {plural(len(fit.sites), 'site')}"
+    if omitted:
+        rows += f", without {names_text([each.site for each in omitted], 8)}"
+    if incomplete := _describe_incomplete_rows(sample, options):
+        rows += f"; {incomplete}"
+    sentences = [rows, *_describe_method(options), f"{100 * options.confidence:g} % confidence intervals"]
 
     references = [f"{each.name}={each.categories[0]}" for each in options.predictors if each.categories]
     if options.site_effects:
@@ -93,7 +143,15 @@ def _write_note(fit: Fit, options: RegressionOptions, left_out: Sequence[str]) -
     if references:
         sentences.append(f"Reference: {', '.join(references)}")
 
+    return _join([*sentences, _describe_deviance(fit, options)])
+
+
+def _describe_deviance(fit: Fit, options: RegressionOptions) -> str:
+    if options.family == "Cox":
+        return f"Log partial likelihood {-fit.deviance / 2:.2f}"
     deviance = "Residual sum of squares" if options.family == "Linear" else "Deviance"
-    freedom = f"{count_text(fit.residual_freedom)} degrees of freedom"
-    sentences.append(f"{deviance} {metric_text(fit.maximum.deviance)} on {freedom}")
-    return " ".join(f"{sentence}." for sentence in sentences)
+    return f"{deviance} {metric_text(fit.deviance)} on {count_text(fit.residual_freedom)} degrees of freedom"
+
+
+def _join(sentences: Sequence[str]) -> str:
+    return " ".join(f"{sentence}." for sentence in sentences if sentence)

@@ -11,7 +11,7 @@ import numpy as np
 from ....base.text.formatting import names_text
 from ....errors import JobFailed
 from ....tensors.tree import Block
-from ..sums import Derivatives
+from ..sums import OUT_OF_RANGE, Derivatives
 
 # The share of a column's variance that the columns before it must leave unexplained. Below it, rounding would reach
 # the seventh digit of a standard error.
@@ -24,7 +24,7 @@ _NEAR: Final = 1e-2  # after a step as short as this, only rounding can raise th
 
 @dataclass(frozen=True)
 class Problem:
-    """A likelihood. terms: the names of its coefficients, the intercept first.
+    """A likelihood. terms: the names of its coefficients, any intercept first.
 
     differentiate: takes the iteration, from 1, and the coefficients.
     residual_freedom: for a family that estimates its dispersion; else None.
@@ -33,16 +33,17 @@ class Problem:
     terms: Sequence[str]
     differentiate: Callable[[int, Block], Derivatives]
     residual_freedom: float | None
+    has_intercept: bool
 
 
 @dataclass(frozen=True)
 class Maximum:
-    """The estimates, with their covariance."""
+    """The estimates. inverse: of the information; times the dispersion, it is their covariance."""
 
     coefficients: Block
-    covariance: Block
+    inverse: Block
+    dispersion: float
     deviance: float
-    iterations: int
 
 
 def maximize(problem: Problem, start: Block, most_iterations: int) -> Maximum:
@@ -50,7 +51,7 @@ def maximize(problem: Problem, start: Block, most_iterations: int) -> Maximum:
     coefficients = start
     here = problem.differentiate(1, coefficients)
     first_information = here.information
-    _check_rank(first_information, problem.terms)
+    _check_rank(first_information, problem)
 
     iteration = 1
     while True:
@@ -58,16 +59,17 @@ def maximize(problem: Problem, start: Block, most_iterations: int) -> Maximum:
         step = inverse @ here.score
         length = float(step @ here.information @ step)
         dispersion = 1.0 if problem.residual_freedom is None else here.deviance / problem.residual_freedom
-        _check_separation(step, length, first_information, problem.terms)
+        _check_separation(step, length, first_information, problem)
         if length <= _CONVERGED * dispersion + _ROUNDING * (coefficients**2 @ here.information.diagonal()):
-            return Maximum(coefficients + step, dispersion * inverse, here.deviance, iteration)
+            return Maximum(coefficients + step, inverse, dispersion, here.deviance)
 
         while True:
             if iteration == most_iterations:
                 raise _describe_slow_fit(iteration)
             iteration += 1
             there = problem.differentiate(iteration, coefficients + step)
-            if there.deviance <= here.deviance or length < _NEAR * dispersion:
+            is_near = length < _NEAR * dispersion and there.deviance < OUT_OF_RANGE
+            if there.deviance <= here.deviance or is_near:
                 break
             step = step / 2
         coefficients, here = coefficients + step, there
@@ -86,29 +88,32 @@ def _invert(information: Block) -> Block:
     return inverse
 
 
-def _check_rank(information: Block, terms: Sequence[str]) -> None:
+def _check_rank(information: Block, problem: Problem) -> None:
     """Raise JobFailed for the first column that follows from those before it."""
     scale = np.sqrt(np.where(information.diagonal() > 0, information.diagonal(), 1))
     correlation = information / np.outer(scale, scale)
-    for at in range(1, len(terms)):
+    terms = problem.terms
+    first = int(problem.has_intercept)
+    for at in range(first, len(terms)):
         shares = np.linalg.solve(correlation[:at, :at], correlation[:at, at])
         if correlation[at, at] - shares @ correlation[:at, at] >= _LEAST_UNEXPLAINED:
             continue
-        partners = [terms[other] for other in range(1, at) if abs(shares[other]) > 1e-4]
-        raise _describe_collinearity(terms[at], partners)
+        partners = [terms[other] for other in range(first, at) if abs(shares[other]) > 1e-4]
+        raise _describe_collinearity(terms[at], partners, problem)
 
 
-def _check_separation(step: Block, length: float, first_information: Block, terms: Sequence[str]) -> None:
+def _check_separation(step: Block, length: float, first_information: Block, problem: Problem) -> None:
     """Raise JobFailed if a step moves only rows that are already predicted perfectly: it would never end."""
     if length >= _LEAST_INFORMATION * (step @ first_information @ step):
         return
-    moves = np.abs(step[1:]) * np.sqrt(first_information.diagonal()[1:])
-    growing = [term for term, move in zip(terms[1:], moves, strict=True) if move > 1e-3 * moves.max()]
+    first = int(problem.has_intercept)
+    moves = np.abs(step[first:]) * np.sqrt(first_information.diagonal()[first:])
+    growing = [term for term, move in zip(problem.terms[first:], moves, strict=True) if move > 1e-3 * moves.max()]
     raise _describe_separation(names_text(growing, 8))
 
 
-def _describe_collinearity(term: str, partners: Sequence[str]) -> JobFailed:
-    what = "is the same in all rows"
+def _describe_collinearity(term: str, partners: Sequence[str], problem: Problem) -> JobFailed:
+    what = "is the same in all rows" if problem.has_intercept else "is the same in all rows at risk of each site"
     remedy = "drop or merge a term"
     if partners:
         what = f"is a linear combination of {names_text(partners, 8)}"
@@ -118,7 +123,7 @@ def _describe_collinearity(term: str, partners: Sequence[str]) -> JobFailed:
 
 def _describe_separation(terms: str) -> JobFailed:
     what = f"the outcome of some rows is predicted perfectly by {terms}, so no finite estimate exists"
-    return JobFailed("Separation", f"{what}; drop a term, merge categories, or correct extreme values")
+    return JobFailed("Separation", f"{what}; remove a predictor, merge categories, or correct extreme values")
 
 
 def _describe_slow_fit(iterations: int) -> JobFailed:

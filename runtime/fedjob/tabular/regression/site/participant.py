@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 from typing_extensions import override
@@ -19,37 +19,49 @@ from ....workflows.requests import ANSWER
 from ...sums import digits
 from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
-from ..sums import Derivatives
-from ..tasks import Request
-from .design import CALL, Design, read_design
+from .. import leverage
+from ..sums import Derivatives, Survey, pack_triangle, sum_products
+from ..tasks import TERMS, Request
+from .design import Design, add_intercept
+from .disclosure import check_disclosure
+from .reading import read_design
+from .terms import MakeTerms
 
 if TYPE_CHECKING:
     from ....client.client import Client
 
+_CALL: Final = "fit_regression(): "
+_OF_LEVERAGE: Final = ("Products", "Leverage")
 
-def take_part(client: Client, table: Any) -> None:
+
+def take_part(client: Client, table: Any, make_terms: MakeTerms | None) -> None:
     """See `fedjob.fit_regression`."""
     config = client.config
     if (kind := config.workflow["type"]) != "Regression":
-        raise LocalProtocolError(f"{CALL}spec.workflow.type is {kind}, expected Regression")
+        raise LocalProtocolError(f"{_CALL}spec.workflow.type is {kind}, expected Regression")
     options = RegressionOptions.model_validate(config.workflow["options"])
-    serve(client, TASK_KINDS, lambda: Participant(config, client.keyring, read_design(table, options), options))
+
+    def create() -> Participant:
+        try:
+            return Participant(config, client.keyring, read_design(table, make_terms, options))
+        except ValueError as e:
+            raise ValueError(f"{_CALL}{e}") from None
+
+    serve(client, TASK_KINDS, create)
 
 
 class Participant(Member[Request]):
-    """Answers the requests of a regression."""
+    """Answers the requests of a regression. Raises ValueError if its sums could disclose rows."""
 
-    def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design, options: RegressionOptions) -> None:
-        super().__init__(config, keyring, Request, design.digest, 1 + options.max_iterations)
+    def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design) -> None:
+        options = design.options
+        checks = len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0
+        requests = 3 + checks + options.max_iterations  # with the totals, the survey and the residuals
+        super().__init__(config, keyring, Request, design.digest, requests)
         self._design = design
         self._options = options
-
-    @override
-    def respond(self, task: Message, request: Request) -> Message:
-        if task.kind == ENROL.name:
-            return self.report_present(task, {ANSWER: opaque(self.introduce().encode())}, len(self._design.outcome))
-        sums = self._differentiate(request) if request.iteration else self._design.add_up()
-        return self.report_sums(task, f"iteration {request.iteration}", digits.encode(sums.flatten()))
+        if not (options.is_pooled and self.is_masked):
+            check_disclosure(design)
 
     @override
     def find_objection(self, task: Message, request: Request) -> str:
@@ -58,17 +70,74 @@ class Participant(Member[Request]):
             return "more iterations than spec.workflow.options.maxIterations"
         if request.own_effects and not options.site_effects:
             return "the sums of single sites, although the job has no spec.workflow.options.siteEffects"
-        parameters = options.shared_parameters + len(request.own_effects)
-        lengths = (options.shared_parameters - 1, parameters) if request.iteration else (0, 0)
-        if (len(request.centres), len(request.coefficients)) != lengths or parameters > REGRESSION_PARAMETERS.value:
+        if request.subject == "Residuals" and not options.is_robust:
+            return "residuals, although the job has no robust standard errors"
+        if request.subject in _OF_LEVERAGE and not options.is_pooled:
+            return "leverages, although the job has no pooled thresholds"
+        if len(request.whitenings) > (leverage.STEPS if request.subject in _OF_LEVERAGE else 0):
+            return "more steps than the check of leverage needs"
+        is_too_large = max(len(request.coefficients), len(request.own_effects)) > REGRESSION_PARAMETERS.value
+        if is_too_large or (len(request.centres), len(request.coefficients)) != self._find_lengths(request):
             return "another model than that of spec.workflow.options"
         return ""
 
-    def _differentiate(self, request: Request) -> Derivatives:
+    @override
+    def respond(self, task: Message, request: Request) -> Message:
+        if task.kind == ENROL.name:
+            parts = {ANSWER: opaque(self.introduce().encode())}
+            return self.report_present(task, parts, self._design.rows, **{TERMS: list(self._design.script_terms)})
+        return self.report_sums(task, request.name, digits.encode(self._add_up(request)))
+
+    def _find_lengths(self, request: Request) -> tuple[int, int]:
+        """Return how many centres and coefficients a request must have."""
+        columns = len(self._design.matrix)
+        if request.subject in ("Survey", *_OF_LEVERAGE):
+            return columns + len(self._options.further_columns), 0
+        if request.subject or request.iteration:
+            return columns, self._design.parameters + len(request.own_effects)
+        return 0, 0
+
+    def _add_up(self, request: Request) -> Block:
+        if request.subject == "Survey":
+            return self._survey(request).flatten()
+        if request.subject in _OF_LEVERAGE:
+            return self._check_leverage(request)
+        if request.subject or request.iteration:
+            return self._evaluate(request)
+        return self._design.add_up().flatten()
+
+    def _survey(self, request: Request) -> Survey:
+        design = self._design
+        events = float(design.outcome.sum())
+        is_own = [site == self.config.site for site in request.own_effects]
+        return Survey(
+            events=events,
+            sites_with_rows=design.rows > 0,
+            informative_sites=bool(design.is_informative.any()),
+            copies=self.is_masked and self.is_copy_of_all(request.checksum),
+            encodings=design.encoding,
+            squared_encodings=design.encoding**2,
+            sizes=np.outer(is_own, [design.rows, events]),
+            products=sum_products(add_intercept(design.stack_columns(), np.array(request.centres))),
+        )
+
+    def _check_leverage(self, request: Request) -> Block:
+        rows = self._design.select_fitted_rows(self._options.strictest_count, np.array(request.centres))
+        size = len(rows.columns)
+        whitenings = [np.reshape(each, (size, size)) for each in request.whitenings]
+        if request.subject == "Products":
+            return pack_triangle(rows.multiply(whitenings))
+        return np.array([rows.has_high_leverage(whitenings)], np.float64)
+
+    def _evaluate(self, request: Request) -> Block:
         """Return the sums for all coefficients. The column of this site's effect equals that of the intercept."""
-        shared = self._options.shared_parameters
+        shared = self._design.parameters
         selection: Block = np.eye(len(request.coefficients), shared)
         if self.config.site in request.own_effects:
             selection[shared + request.own_effects.index(self.config.site), 0] = 1
-        own = self._design.differentiate(self._options, np.array(request.centres), request.coefficients @ selection)
-        return Derivatives(own.deviance, selection @ own.score, selection @ own.information @ selection.T)
+        centres = np.array(request.centres)
+        coefficients = request.coefficients @ selection
+        if request.subject == "Residuals":
+            return pack_triangle(selection @ self._design.multiply_residuals(centres, coefficients) @ selection.T)
+        own = self._design.differentiate(centres, coefficients)
+        return Derivatives(own.deviance, selection @ own.score, selection @ own.information @ selection.T).flatten()

@@ -87,7 +87,7 @@ NOT_HERE: Final = {
     },
     **{
         Told("FederatedJob", "Failed", reason): "it needs a regression: tests/unit/regression/test_failures.py"
-        for reason in ("Collinearity", "Separation", "NotConverged")
+        for reason in ("Collinearity", "Separation", "NotConverged", "TooFewRows")
     },
     **{Told("FederatedJob", "Tracking", reason): _TRACKER for reason in JOB_CONDITIONS["Tracking"].reasons},
     server("ConfigMissing"): "no variable of a server's pod comes from a Secret or ConfigMap",

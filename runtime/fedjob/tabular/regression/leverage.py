@@ -1,0 +1,133 @@
+"""Whether some combination of columns isolates a few rows, whose values sums or coefficients would reveal.  PURE
+
+If a combination is zero in all but m rows, one of these has a leverage of at least 1/m, however the rows are weighted.
+So any weights under which all leverages are below 1/(k - 1) prove that no combination isolates fewer than k rows.
+
+Most designs pass with equal weights. Otherwise each step damps the rows with a high leverage, which evens out a row that
+is merely unusual, but not one that is isolated. The damping is bounded, so a row that is almost isolated also fails:
+for k = 3, one with a leverage above 0.988.
+
+The check needs only sums, so it runs on the rows of one site or of all. A *whitening* W of the products XᵀX has
+WᵀW = (XᵀX)⁻¹, so the leverage of a row x is |Wx|². The whitenings of the steps so far determine each row's weight.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+import numpy as np
+
+from ...base.text.formatting import names_text
+from ...tensors.tree import Block
+from .sums import sum_products
+
+STEPS: Final = 8
+ROWS_PER_PARAMETER: Final = 3  # as DataSHIELD requires by default
+_LEAST_DAMPING: Final = 0.01
+_ROUNDING: Final = 1e-13  # an eigenvalue below this share of the largest stands for 0
+_NAMED_SHARE: Final = 0.15  # of the largest part of a combination
+
+
+class Rows(Protocol):
+    """The rows of one site, or of all."""
+
+    def multiply(self, whitenings: Sequence[Block]) -> Block:
+        """Return the weighted sums of products of the columns, after the damping of these steps."""
+
+    def has_high_leverage(self, whitenings: Sequence[Block]) -> bool:
+        """Return whether the last of these steps leaves a leverage that is too high."""
+
+
+def find_isolating_columns(rows: Rows, names: Sequence[str]) -> list[str]:
+    """Return the columns of a combination that rests on too few rows; none if there is no such combination.
+
+    names: of the last columns. An intercept before them has no name.
+    """
+    products: list[Block] = []
+    whitenings: list[Block] = []
+    for _ in range(STEPS):
+        products.append(rows.multiply(whitenings))
+        whitenings.append(_find_whitening(products[-1]))
+        if not rows.has_high_leverage(whitenings):
+            return []
+    parts = _find_most_damped(products[0], products[-1])[-len(names) :]
+    return [name for name, part in zip(names, parts, strict=True) if part >= _NAMED_SHARE * parts.max()]
+
+
+def describe_isolation(columns: Sequence[str], min_count: int) -> str:
+    """Return what `find_isolating_columns` has found, as a clause."""
+    listed = names_text([repr(name) for name in columns], 6)
+    what = f"the column {listed}" if len(columns) == 1 else f"a combination of {listed}"
+    return f"{what} can set fewer than {min_count} rows apart"
+
+
+@dataclass(frozen=True)
+class SiteRows:
+    """The rows of one site. columns: [columns, rows]. weights: [rows], above 0.
+
+    has_own_intercept: whether the design has an indicator of this site, besides the columns.
+    """
+
+    columns: Block
+    weights: Block
+    min_count: int
+    has_own_intercept: bool
+
+    def multiply(self, whitenings: Sequence[Block]) -> Block:
+        """See `Rows.multiply`."""
+        weights = self.weights * self._find_damping(whitenings)
+        return sum_products(self._centre(weights), weights)
+
+    def has_high_leverage(self, whitenings: Sequence[Block]) -> bool:
+        """See `Rows.has_high_leverage`."""
+        leverages = self._measure(self._find_damping(whitenings[:-1]), whitenings[-1])
+        limit = 1 / (self.min_count - 0.75)  # a little below 1/(k - 1), which rounded values would just miss
+        return not (leverages < limit).all()
+
+    def _find_damping(self, whitenings: Sequence[Block]) -> Block:
+        # A smooth function of every row: if only a few changed, the difference of two sums would be their values.
+        damping = np.ones_like(self.weights)
+        for whitening in whitenings:
+            undamped = self._measure(damping, whitening) / damping
+            damping = 1 / (1 + self.min_count * undamped)
+            damping = np.maximum(damping, _LEAST_DAMPING)
+        return damping
+
+    def _measure(self, damping: Block, whitening: Block) -> Block:
+        """Return each row's leverage."""
+        weights = self.weights * damping
+        whitened = np.einsum("ij,jn->in", whitening, self._centre(weights))
+        leverages: Block = weights * (whitened**2).sum(axis=0)
+        if not self.has_own_intercept or len(weights) < 2:
+            return leverages
+        shares: Block = weights / weights.sum()
+        if len(weights) >= self.min_count:
+            return leverages + shares
+        # The indicator of a tiny stratum isolates its rows, but has no coefficient. Only contrasts within it count.
+        return leverages / (1 - shares)
+
+    def _centre(self, weights: Block) -> Block:
+        if not (self.has_own_intercept and len(weights)):
+            return self.columns
+        shifted = self.columns - self.columns[:, :1]  # so that a constant becomes exactly 0
+        centred: Block = shifted - np.average(shifted, axis=1, weights=weights, keepdims=True)
+        return centred
+
+
+def _find_whitening(products: Block) -> Block:
+    """Return a square matrix, with a row of zeros for each combination that is zero in all rows."""
+    scale = np.sqrt(np.where(products.diagonal() > 0, products.diagonal(), 1))
+    values, vectors = np.linalg.eigh(products / np.outer(scale, scale))
+    lengths = np.sqrt(np.where(values > _ROUNDING * abs(values[-1]), values, np.inf))
+    whitening: Block = (vectors / lengths).T / scale
+    return whitening
+
+
+def _find_most_damped(first: Block, last: Block) -> Block:
+    """Return each column's part in the combination whose rows have lost the most weight, from the products."""
+    whitening = _find_whitening(first)
+    _, vectors = np.linalg.eigh(whitening @ (first - last) @ whitening.T)
+    parts: Block = np.abs(vectors[:, -1] @ whitening) * np.sqrt(np.abs(first.diagonal()))
+    return parts

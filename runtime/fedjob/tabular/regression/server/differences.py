@@ -1,0 +1,84 @@
+"""How the sites of a regression differ, from their surveys.  PURE"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from typing import Final
+
+import numpy as np
+
+from ....api.v1alpha1.workflows.regression import RegressionOptions
+from ....telemetry.records import Comparison
+from ....tensors.tree import Block
+from ....workflows import site_differences
+from ....workflows.difference_rules import is_distinctive
+from ....workflows.peers import ServerPeers
+from ....workflows.profiles import Profile
+from ... import comparison
+from ...sums.cohort import Cohort
+from ..sums import Survey
+from .sample import Sample
+
+_ROUNDING: Final = 1e-12  # relative error of a sum
+
+
+def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: RegressionOptions) -> Comparison | None:
+    """Warn of sites that differ grossly or have the same rows, and return the record; None for a single site."""
+    if len(cohort.sites) < 2:
+        return None
+    if sample.survey is None:
+        return Comparison(skipped="The sites' data is not compared: a site runs an earlier release of fedjob.")
+    if cohort.masked:
+        return comparison.publish_masked(peers, are_copies=sample.survey.copies == len(cohort.sites))
+
+    columns: dict[str, dict[str, Profile]] = defaultdict(dict)
+    fingerprints = {}
+    for site, survey in sample.by_site.items():
+        profiles = _profile_columns(survey, sample, options)
+        for name, profile in profiles.items():
+            columns[name][site] = profile
+        if any(map(is_distinctive, profiles.values())):
+            fingerprints[site] = cohort.checksums[site]
+    further = comparison.find_copies(fingerprints)
+    if options.family == "Logistic":
+        effects = {site: _score_associations(survey, len(sample.terms)) for site, survey in sample.by_site.items()}
+        further += site_differences.compare_effects(options.outcome, effects)
+    return comparison.publish(peers, columns, cohort.sites, further)
+
+
+def _profile_columns(survey: Survey, sample: Sample, options: RegressionOptions) -> dict[str, Profile]:
+    rows = round(survey.rows)
+    shifts, covariance = _compute_moments(survey)
+    names = [*sample.terms, *options.further_columns.values()]
+    profiles = {}
+    for name, centre, shift, variance in zip(names, sample.centres, shifts, covariance.diagonal(), strict=True):
+        mean = float(centre + shift)
+        if math.isclose(mean, round(mean), abs_tol=_ROUNDING * abs(centre)):  # the rules look for whole codes
+            mean = round(mean)
+        profiles[name] = Profile(rows, mean, math.sqrt(variance))
+
+    for predictor in options.predictors:
+        if predictor.categories:
+            counts = [min(max(round(rows * profiles.pop(term).mean), 0), rows) for term in predictor.terms]
+            counts.insert(0, max(rows - sum(counts), 0))
+            profiles |= comparison.profile_categories(predictor.name, predictor.categories, counts, rows)
+    if options.has_binary_outcome:
+        profiles[options.outcome] = comparison.profile_indicator(round(survey.events), rows)
+    return profiles
+
+
+def _compute_moments(survey: Survey) -> tuple[Block, Block]:
+    """Return the means of the centred columns, and their covariance, which is exactly 0 for a constant."""
+    shifts = survey.products[0, 1:] / survey.rows
+    covariance = survey.products[1:, 1:] / survey.rows - np.outer(shifts, shifts)
+    varies = covariance.diagonal() > _ROUNDING * shifts**2
+    return shifts, np.where(np.outer(varies, varies), covariance, 0)
+
+
+def _score_associations(survey: Survey, terms: int) -> Block:
+    """Return the z-score of each term's correlation with the outcome, which is the column after the terms."""
+    _, covariance = _compute_moments(survey)
+    scales = np.sqrt(covariance.diagonal()[:terms] * covariance[terms, terms])
+    scores: Block = math.sqrt(survey.rows) * covariance[terms, :terms] / np.where(scales > 0, scales, 1)
+    return scores

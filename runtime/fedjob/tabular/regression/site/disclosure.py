@@ -1,0 +1,79 @@
+"""Whether a site's own sums could disclose a few of its rows.  PURE
+
+No remedy is to drop rows: leaving out patients because of their outcome would bias the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+
+from ....api.v1alpha1.workflows.regression import LEAST_COUNT
+from ....tensors.tree import Block
+from .. import leverage
+from .design import Design
+
+_POOL: Final = "set spec.workflow.options.thresholds to Pooled, with secure aggregation"
+
+
+def check_disclosure(design: Design) -> None:
+    """Raise ValueError if the site must not send the sums of these rows."""
+    least = leverage.ROWS_PER_PARAMETER * design.parameters
+    if design.rows < least:
+        what = f"this site has fewer than {least} complete rows for {design.parameters} coefficients"
+        raise _refuse(what, "use fewer predictors")
+    _check_columns(design)
+    _check_combinations(design)
+
+
+def _check_columns(design: Design) -> None:
+    options = design.options
+    least = options.strictest_count
+    for name, smallest in _count_smallest_groups(design):
+        if 0 < smallest < least:
+            remedy = "" if name == options.outcome else "merge its rare values, or fit the model without it"
+            raise _refuse(f"the column {name!r} sets fewer than {least} rows apart", remedy)
+
+
+def _count_smallest_groups(design: Design) -> Iterator[tuple[str, float]]:
+    """Yield each column with the rows of its rarest category, or with those that differ from its most frequent value."""
+    options = design.options
+    if options.family == "Cox":
+        yield options.outcome, design.outcome.sum()
+    for role, name in options.further_columns.items():
+        yield name, _count_unusual(getattr(design, role))
+    columns = iter(design.matrix)
+    for predictor in options.predictors:
+        if predictor.categories:
+            counts = [next(columns).sum() for _ in predictor.terms]
+            yield predictor.name, min(count for count in (*counts, design.rows - sum(counts)) if count)
+        else:
+            yield predictor.name, _count_unusual(next(columns))
+
+
+def _count_unusual(values: Block) -> int:
+    return len(values) - int(np.unique(values, return_counts=True)[1].max())
+
+
+def _check_combinations(design: Design) -> None:
+    options = design.options
+    columns = design.stack_columns()
+    names = [*options.terms, *design.script_terms, *options.further_columns.values()]
+    # A threshold needs as many rows for each column. A high minCategoryRows alone does not demand that of a small site.
+    feasible = min(options.min_category_rows, design.rows // (2 * (1 + len(columns))))
+    min_count = max(options.min_count or LEAST_COUNT, feasible)
+
+    checked = [leverage.SiteRows(columns, np.ones(design.rows), min_count, has_own_intercept=True)]
+    if options.weights or not design.is_informative.all():
+        checked.append(design.select_fitted_rows(min_count))
+    for rows in checked:
+        if isolating := leverage.find_isolating_columns(rows, names[: len(rows.columns)]):
+            remedy = "use fewer terms, merge rare categories, check for mistyped values"
+            raise _refuse(leverage.describe_isolation(isolating, min_count), remedy)
+
+
+def _refuse(what: str, remedy: str) -> ValueError:
+    remedies = f"{remedy}, or {_POOL}" if remedy else _POOL
+    return ValueError(f"{what}, so its sums could disclose them; {remedies}")

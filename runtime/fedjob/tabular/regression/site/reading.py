@@ -1,0 +1,114 @@
+"""A site's table as the design of a regression. No error quotes a value or a small count: it reaches the server."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import numpy as np
+
+from ....api.v1alpha1.workflows.regression import Predictor, RegressionOptions
+from ....tensors.tree import Block
+from ... import columns
+from .design import Design
+from .terms import MakeTerms, compute_terms
+
+_LARGEST_OFFSET: Final = 50.0  # on a logarithmic scale
+_LIST_OUTCOMES: Final = "list its two values in spec.workflow.options.outcomeCategories, the event last"
+
+
+def read_design(table: Any, make_terms: MakeTerms | None, options: RegressionOptions) -> Design:
+    """Return the rows that have all values. Raises ValueError if they are unusable."""
+    named = columns.by_name(table, "the table")
+    for name in options.columns:
+        if name not in named:
+            raise ValueError(f"the table has no column {name!r}, which spec.workflow.options names")
+    terms = compute_terms(table, make_terms, options)
+
+    outcome = _read_outcome(named[options.outcome], options)
+    read = [(options.outcome, outcome)]
+    for label, neutral in ((options.exposure, 1), (options.weights, 1), (options.offset, 0), (options.time, 0)):
+        values = _read_numbers(named, label) if label else np.full_like(outcome, neutral)
+        read.append((label or "", values))
+    read += [(each.name, _read_predictor(named, each)) for each in options.predictors]
+    read += terms.columns.items()
+    _check_columns(read, options)
+
+    rows = np.array([values for _, values in read])
+    complete = rows[:, ~np.isnan(rows).any(axis=0)]
+    weighted = complete[:, complete[2] != 0]  # a row without weight must not count towards any threshold
+    outcome, exposure, weights, offset, time, *predictors = np.ascontiguousarray(weighted[:, np.lexsort(weighted)])
+    if (time < 0).any():
+        raise ValueError(f"the time {options.time!r} has negative values; correct them")
+    declared = map(_expand, predictors, options.predictors)
+    design = Design(
+        options=options,
+        outcome=outcome,
+        matrix=np.vstack([*declared, *predictors[len(options.predictors) :]]),
+        exposure=exposure,
+        weights=weights,
+        offset=offset,
+        ranks=np.unique(time, return_inverse=True)[1].astype(np.float64),
+        incomplete=rows.shape[1] - len(outcome),
+        script_terms=tuple(terms.columns),
+        encoding=terms.encoding,
+    )
+    _check_values(design)
+    return design
+
+
+def _read_outcome(column: Any, options: RegressionOptions) -> Block:
+    what = f"the column {options.outcome!r}"
+    if options.outcome_categories:
+        return columns.encode_categories(column, options.outcome_categories, what)
+    try:
+        return columns.plain_numbers(column, what, f", or {_LIST_OUTCOMES}" if options.has_binary_outcome else "")
+    except ValueError:
+        if (answers := columns.read_yes_or_no(column, what)) is None:
+            raise
+        return answers
+
+
+def _read_numbers(named: Mapping[str, Any], name: str) -> Block:
+    return columns.plain_numbers(named[name], f"the column {name!r}")
+
+
+def _read_predictor(named: Mapping[str, Any], predictor: Predictor) -> Block:
+    """Return a column's numbers, or the positions of its categories; NaN where a value is missing."""
+    what = f"the column {predictor.name!r}"
+    if predictor.categories:
+        return columns.encode_categories(named[predictor.name], predictor.categories, what)
+    return columns.plain_numbers(named[predictor.name], what, columns.LIST_CATEGORIES)
+
+
+def _expand(values: Block, predictor: Predictor) -> Block:
+    """Return a predictor's columns of the design matrix: an indicator for each category but the first."""
+    if not predictor.categories:
+        return values[None]
+    return np.array([values == position for position in range(1, len(predictor.categories))], np.float64)
+
+
+def _check_columns(read: Sequence[tuple[str, Block]], options: RegressionOptions) -> None:
+    if len({len(values) for _, values in read}) > 1:
+        raise ValueError("the columns have different numbers of rows")
+    if options.is_pooled:  # a small site may lack a value in all its rows, and the server warns of that
+        return
+    for name, values in read:
+        if len(values) and np.isnan(values).all():
+            raise ValueError(f"the column {name!r} has no values, so no row is complete; check the table's export")
+
+
+def _check_values(design: Design) -> None:
+    options = design.options
+    outcome = design.outcome
+    what = f"the outcome {options.outcome!r}"
+    if options.has_binary_outcome and not np.isin(outcome, (0, 1)).all():
+        raise ValueError(f"{what} has other values than 0 and 1; map it to these, or {_LIST_OUTCOMES}")
+    if options.family == "Poisson" and ((outcome < 0) | (outcome % 1 != 0)).any():
+        raise ValueError(f"{what} has values that are no counts; for a rate, pass the count and set exposure")
+    if (design.exposure <= 0).any():
+        raise ValueError(f"the exposure {options.exposure!r} has values of 0 or less; give each row its time at risk")
+    if (design.weights < 0).any():
+        raise ValueError(f"the weights {options.weights!r} have negative values; correct them")
+    if options.family != "Linear" and (np.abs(design.offset) > _LARGEST_OFFSET).any():
+        raise ValueError(f"the offset {options.offset!r} has values beyond ±{_LARGEST_OFFSET:g}; pass its logarithm")

@@ -1,0 +1,123 @@
+"""Columns that the script computes, such as splines and interactions.
+
+They mean the same at every site only if each row's terms follow from that row alone. Knots at a site's own quantiles, or
+levels from its own values, would silently fit another model. So the script passes a function, which is also tried on
+parts of the table.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import warnings
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+
+from ....api.limits import REGRESSION_PARAMETERS, TERM_NAME
+from ....api.v1alpha1.workflows.regression import RegressionOptions
+from ....tensors.tree import Block
+from ... import columns
+
+MakeTerms = Callable[[Any], Any]
+_INTERCEPT: Final = "Intercept"  # of formulaic and patsy
+_DIGEST_BITS: Final = 20  # so that sums of squares of digests are exact as floats
+_EXAMPLE: Final = 'terms=lambda rows: model_matrix("age * treated", rows)'
+_FIX_STATE: Final = (
+    "state all knots, bounds and levels, as in bs(age, knots=[60], lower_bound=18, upper_bound=100) and "
+    "C(stage, levels=[1, 2, 3])"
+)
+log = logging.getLogger("fedjob")
+
+
+class Terms(NamedTuple):
+    """columns: by name, a value for each row of the table; NaN where it has none. encoding: see `digest_encoding`."""
+
+    columns: dict[str, Block]
+    encoding: int
+
+
+def compute_terms(table: Any, make_terms: MakeTerms | None, options: RegressionOptions) -> Terms:
+    """Return the script's terms, if the job has any. Raises ValueError, which quotes no value and no term's name."""
+    if not options.script_terms:
+        if make_terms is not None:
+            raise ValueError("the script passes terms; set spec.workflow.options.scriptTerms to true")
+        return Terms({}, digest_encoding(table))
+    if not hasattr(table, "iloc") or hasattr(make_terms, "shape") or not callable(make_terms):
+        raise ValueError(f"spec.workflow.options.scriptTerms needs a pandas table and a function, as in {_EXAMPLE}")
+
+    table = table.reset_index(drop=True)
+    terms = _call(make_terms, table, "for the details, see the site's log")
+    _check_names(list(terms.columns), options)
+    for part in _choose_parts(terms):
+        again = _call(make_terms, table.iloc[part], f"it must also work on a single row, so {_FIX_STATE}")
+        if not _agree(terms, again, part):
+            raise ValueError(f"a row's terms depend on other rows, so each site would fit another model; {_FIX_STATE}")
+    return terms
+
+
+def digest_encoding(matrix: Any) -> int:
+    """Return a short digest of the knots and levels of formulaic's model matrix; 0 for any other table."""
+    spec = getattr(matrix, "model_spec", None)
+    if spec is None or not hasattr(spec, "transform_state"):
+        return 0
+    levels = {name: state.get("categories") for name, (_, state) in spec.encoder_state.items()}
+    text = json.dumps([spec.transform_state, levels], sort_keys=True, default=_convert_to_json)
+    canonical = json.dumps(json.loads(text, parse_int=float))  # one site may read a code as 1, and another as 1.0
+    return int.from_bytes(hashlib.sha256(canonical.encode()).digest()) % (1 << _DIGEST_BITS)
+
+
+def _convert_to_json(value: Any) -> Any:
+    return value.tolist() if hasattr(value, "tolist") else type(value).__name__
+
+
+def _call(make_terms: MakeTerms, rows: Any, remedy: str) -> Terms:
+    try:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            matrix = make_terms(rows.copy())
+    except Exception as e:
+        log.exception("the function of terms has failed")
+        raise ValueError(f"the function of terms has raised {type(e).__name__}; {remedy}") from None
+    # formulaic only warns, and counts such rows as the reference.
+    if any(each.category.__name__ == "DataMismatchWarning" for each in caught):
+        raise ValueError("a column has values that are not among its levels in the formula; add them, or recode them")
+    is_frame = hasattr(matrix, "columns") and hasattr(matrix, "reindex")
+    if not (is_frame and matrix.index.is_unique and matrix.index.isin(rows.index).all()):
+        raise ValueError(
+            f"the function of terms must return one data frame with its argument's index, as in {_EXAMPLE}"
+        )
+
+    named = columns.by_name(matrix.reindex(rows.index), "the terms")  # formulaic drops incomplete rows
+    named.pop(_INTERCEPT, None)
+    values = {name: columns.plain_numbers(named[name], f"term {at}") for at, name in enumerate(named, start=1)}
+    return Terms(values, digest_encoding(matrix))
+
+
+def _check_names(names: list[str], options: RegressionOptions) -> None:
+    most = REGRESSION_PARAMETERS.value - options.shared_parameters
+    if not 0 < len(names) <= most:
+        raise ValueError(f"the function of terms must return 1 to {most} columns besides the intercept")
+    if not all(0 < len(name) <= TERM_NAME.value and name.isprintable() for name in names):
+        raise ValueError(f"each term needs a name of 1 to {TERM_NAME.value} characters on one line")
+    for name in (*options.terms, options.outcome):
+        if name in names:
+            raise ValueError(f"{name!r} is both in spec.workflow.options and among the script's terms; remove one")
+
+
+def _choose_parts(terms: Terms) -> list[Block]:
+    """Return the positions of two halves of the complete rows, and of two single ones."""
+    complete = np.flatnonzero(~np.isnan(list(terms.columns.values())).any(axis=0))
+    return [part for part in (complete[::2], complete[1::2], complete[:1], complete[-1:]) if len(part)]
+
+
+def _agree(whole: Terms, again: Terms, part: Block) -> bool:
+    if list(whole.columns) != list(again.columns):
+        return False
+    for name, values in whole.columns.items():
+        rounding = 1e-9 * np.nanmax(np.abs(values))
+        if not (np.abs(again.columns[name] - values[part]) <= rounding).all():
+            return False
+    return True

@@ -1,0 +1,152 @@
+"""No fit rests on a few rows, whichever combination of columns isolates them."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from fedjob.tabular.regression.leverage import SiteRows, find_isolating_columns
+from harness.masking import MASKS
+from harness.regression import assert_pooled, describe_model, fail, hospitals, patients, run, table_of
+
+POOLED = {"thresholds": "Pooled"}
+
+
+def draw_ordinary(random, rows, columns):
+    """Return normal, binary and log-normal columns in turn."""
+    kinds = (
+        lambda: random.normal(60, 10, rows).round(),
+        lambda: random.permutation(rows) < max(3, rows * random.uniform(0.2, 0.5)),
+        lambda: random.lognormal(0, 1, rows).round(2),
+    )
+    return np.array([kinds[at % 3]() for at in range(columns)], float)
+
+
+def plant(random, rows, columns, isolated):
+    """Return columns of which none looks unusual, but of which a combination is 0 except in a few rows."""
+    x = draw_ordinary(random, rows, columns)
+    x = (x - x.mean(axis=1, keepdims=True)) / x.std(axis=1, keepdims=True)
+    hidden = random.normal(size=columns) @ x + random.choice([0, 1e-5]) * random.normal(size=rows)
+    hidden[random.choice(rows, isolated, replace=False)] += random.choice([1, 1, -0.3, 5], isolated)
+    origins, units = random.normal(0, 20, (columns + 1, 1)), 10 ** random.uniform(-3, 3, (columns + 1, 1))
+    return random.permutation((np.vstack([x, hidden]) + origins) * units)
+
+
+def is_refused(x, min_count=3):
+    rows = SiteRows(x, np.ones(x.shape[1]), min_count, has_own_intercept=True)
+    return bool(find_isolating_columns(rows, list(map(str, range(len(x))))))
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("designs", [40, pytest.param(5000, marks=pytest.mark.nightly)])
+def test_law_isolated_rows_are_always_found(designs):
+    for seed in range(designs):
+        random = np.random.default_rng(seed)
+        min_count = random.choice([3, 3, 5, 10])
+        x = plant(random, random.integers(100, 1000), random.integers(1, 9), random.integers(1, min_count))
+        assert is_refused(x, min_count), seed
+
+
+@pytest.mark.security
+@pytest.mark.integration
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("seed", range(48))
+def test_law_a_fit_with_isolated_rows_is_always_refused(seed):
+    random = np.random.default_rng(seed)
+    family, is_pooled = ("Linear", "Logistic", "Poisson", "Cox")[seed % 4], seed % 3 > 0
+    x = pd.DataFrame(plant(random, 150, random.integers(1, 5), random.integers(1, 3)).T).add_prefix("x")
+    rows = patients(family, seed).join(x)
+    options = describe_model(family, predictors=[{"name": name} for name in x], **(POOLED if is_pooled else {}))
+    said = fail({site: rows[at::3] for at, site in enumerate("abc")}, options, privacy=MASKS)
+    assert said.startswith("TooFewRows" if is_pooled else "Quorum")
+    assert "can set fewer than 3 rows apart" in said
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("rows", "most"), [(3, 1000), (4, 1000), (5, 1000), (10, 1000), (20, 1000)])
+def test_ordinary_designs_are_rarely_refused(rows, most):
+    """rows: for each coefficient. A design has 1 to 9 predictors and an outcome."""
+    random = np.random.default_rng(0)
+    refused = sum(is_refused(draw_ordinary(random, rows * size, size)) for size in random.integers(2, 11, 1000))
+    print(f"{rows} rows for each coefficient: {refused} of 1000 designs are refused")  # noqa: T201
+    assert refused <= most
+
+
+@pytest.mark.parametrize("min_count", [3, 5, 10])
+def test_a_group_as_large_as_the_threshold_is_allowed(min_count):
+    x = draw_ordinary(np.random.default_rng(0), 200, 4)
+    assert not is_refused(np.vstack([x, np.arange(200) < min_count]), min_count)
+    assert is_refused(np.vstack([x, np.arange(200) < min_count - 1]), min_count)
+
+
+def with_cell(rows):
+    """Return a site at which so many dialysis patients are untreated."""
+    table = patients("Linear").assign(treated=lambda t: t.index >= 75)
+    table["dialysis"] = (table.index >= 75 - rows) & (table.index < 100)
+    return {"a": table.assign(both=table.treated & table.dialysis)}
+
+
+def model(*names, family="Linear", **more):
+    return describe_model(family, predictors=[{"name": name} for name in names], **more)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(("rows", "more"), [(1, {}), (2, {}), (4, {"minCount": 5}), (4, {"minCategoryRows": 5})])
+def test_the_columns_of_a_small_interaction_are_named(rows, more):
+    said = fail(with_cell(rows), model("age", "treated", "dialysis", "both", **more))
+    assert "a combination of 'dialysis', 'both' can set" in said
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(("rows", "is_saved"), [(0, True), (1, False), (3, True)])
+def test_the_covariance_is_withheld_if_it_describes_a_small_cell(rows, is_saved):
+    estimates = run(with_cell(rows), model("treated", "dialysis")).history[0].details.estimates
+    assert bool(estimates.covariance) == is_saved == ("not saved" not in estimates.note)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("change", "options"),
+    [
+        ({"w": lambda t: np.where(t.index == 9, 1, 1e-9 * t.w)}, model("age", weights="w")),
+        ({"w": lambda t: np.where(t.index < 8, 1e-9, t.w)}, model("rare", weights="w")),
+        ({"y": lambda t: t.index >= 8, "months": range(150)}, model("rare", family="Cox")),
+        ({"y": lambda t: t.year + (t.index == 9)}, model("year")),
+        ({"age": lambda t: t.age.mask(t.index == 9, 9999)}, model("age")),
+    ],
+    ids=["a heavy row", "light rows", "early censoring", "an outcome", "an outlier"],
+)
+def test_a_row_can_be_isolated_in_other_ways(change, options):
+    table = patients("Linear").assign(rare=lambda t: t.index < 9, **change)
+    assert "can set fewer than 3 rows apart" in fail({"a": table}, options)
+
+
+def test_a_few_incomplete_rows_are_not_counted():
+    result = run({"a": patients("Linear")[2:]}, model("age"))
+    assert "fewer than 3 more lack a value" in table_of(result.history).note
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("family", ["Logistic", "Cox"])
+def test_pooled_thresholds_admit_the_smallest_sites(family):
+    rows, options = patients(family), describe_model(family, **POOLED)
+    tables = {"a": rows[:2], "b": rows[5:6], "c": rows[6:8], "d": rows[8:20], "e": rows[20:]}
+    result = run(tables, options, privacy=MASKS)
+    assert_pooled(table_of(result.history), tables, options)
+    [warning] = result.warnings
+    assert warning.message.startswith("1 of the 5 sites had no complete row")
+
+
+@pytest.mark.security
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("family", "change", "said"),
+    [
+        ("Logistic", lambda t: t.assign(y=t.index == 120), "the column 'y' can set fewer than 3 rows apart"),
+        ("Cox", lambda t: t.assign(y=t.index == 120), "fewer than 3 events"),
+        ("Linear", lambda t: t[100:], "fewer than 3 sites"),
+        ("Linear", lambda t: t[:8], "fewer than 15 complete rows"),
+    ],
+)
+def test_pooled_thresholds_still_apply(family, change, said):
+    tables = {site: change(table) for site, table in hospitals(family).items()}
+    assert said in fail(tables, describe_model(family, **POOLED), privacy=MASKS)
