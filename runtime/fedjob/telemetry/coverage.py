@@ -49,7 +49,8 @@ def describe_interval(interval: AucInterval) -> str:
     """Return a sentence with the confidence interval of the pooled AUC, or with the reason that it has none."""
     if interval.low is None or interval.high is None:
         return f"The pooled AUC has no confidence interval: {interval.message}."
-    return f"95 % confidence interval of the pooled AUC: {interval.low:.4f} to {interval.high:.4f} (DeLong)."
+    remark = f"; {interval.message}" if interval.message else ""
+    return f"95 % confidence interval of the pooled AUC: {interval.low:.4f} to {interval.high:.4f} (DeLong{remark})."
 
 
 def metric_notes(record: RoundRecord, everyone: Sequence[str], most: int = 3) -> list[str]:
@@ -75,6 +76,8 @@ def left_out(feature: FeatureStatistics) -> tuple[Missing, ...]:
 def sites_text(feature: FeatureStatistics) -> str:
     """Return whom a feature's moments describe: "all sites" or "2 of 3 sites"."""
     have, lack = len(feature.sites), len(left_out(feature))
+    if lack and feature.overall and not have:  # masks hide the sites' own figures
+        return f"all but {plural(lack, 'site')}"
     return f"{have} of {plural(have + lack, 'site')}" if lack else "all sites"
 
 

@@ -18,15 +18,19 @@ from .records import AucInterval
 
 _Floats = NDArray[np.float64]
 
-TOLERANCE: Final = 0.005  # by which binning may move an end of an interval
+TOLERANCE: Final = 0.005  # by which binning may move an end of an interval without a remark
+_NEIGHBOUR_SHARE: Final = 0.1  # of a bin's rows; fewer beside it may be stray scores around a tie
 _Z: Final = NormalDist().inv_cdf(0.975)
 _TELLING_CELLS: Final = 30  # so many counts have a common divisor by chance about once in a billion times
 
 
-def estimate_interval(negatives: _Floats, positives: _Floats, is_exact: NDArray[np.bool_]) -> AucInterval:
+def estimate_interval(
+    negatives: _Floats, positives: _Floats, is_exact: NDArray[np.bool_], bins: NDArray[np.intp]
+) -> AucInterval:
     """Return the 95 % interval, or why there is none.
 
     negatives, positives: counts [bins], the highest score first. is_exact: whether a bin holds only equal scores.
+    bins: their numbers; empty bins are left out.
     """
     if min(negatives.sum(), positives.sum()) < 2:
         return AucInterval(reason="TooFewRows", message="it needs at least two rows of each label")
@@ -44,13 +48,28 @@ def estimate_interval(negatives: _Floats, positives: _Floats, is_exact: NDArray[
 
     low = max(auc - _Z * standard_error, 0.0)
     high = min(auc + _Z * standard_error, 1.0)
-    if (error := _bound_binning_error(negatives, positives, is_exact)) > TOLERANCE:
+    error = _bound_binning_error(negatives, positives, is_exact)
+    if error <= TOLERANCE:
+        return AucInterval(low, high, standard_error)
+    if _are_crowded(negatives, positives, is_exact, bins):
         message = (
             f"scores that share a bin could move its ends by {error:.2g}; if these scores are equal, DeLong's 95 % "
             f"interval is {low:.4f} to {high:.4f}"
         )
         return AucInterval(reason="CoarseBins", message=message)
-    return AucInterval(low, high, standard_error)
+    remark = f"scores that share a bin count as ties; if they differ, each end may be off by up to {error:.2g}"
+    return AucInterval(low, high, standard_error, "CoarseBins", remark)
+
+
+def _are_crowded(negatives: _Floats, positives: _Floats, is_exact: NDArray[np.bool_], bins: NDArray[np.intp]) -> bool:
+    """Return whether most pairs that share a bin evidently have different scores.
+
+    Equal scores fill single bins. Scores that are too close for the bins fill the neighbouring ones too.
+    """
+    rows = np.bincount(bins + 1, negatives + positives, minlength=bins.max() + 3)  # with an empty bin at each end
+    has_neighbours = rows[bins] + rows[bins + 2] >= _NEIGHBOUR_SHARE * rows[bins + 1]
+    pairs = np.where(is_exact, 0, negatives * positives)
+    return bool(pairs[has_neighbours].sum() > pairs.sum() / 2)
 
 
 def _count_copies(negatives: _Floats, positives: _Floats) -> int:

@@ -180,7 +180,10 @@ class Curve:
 
 @dataclass(frozen=True)
 class AucInterval:
-    """DeLong's 95 % confidence interval of an AUC. reason, message: why there is none, in CamelCase and as a clause."""
+    """DeLong's 95 % confidence interval of an AUC.
+
+    reason, message: why there is none, or a remark on it; in CamelCase and as a clause.
+    """
 
     low: float | None = None
     high: float | None = None

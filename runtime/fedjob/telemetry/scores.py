@@ -68,7 +68,7 @@ def pooled(counts: Counts, sites: Sequence[str] = ()) -> tuple[dict[str, float],
         negatives=int(fp[-1]),
         error=_rounded(_error(bins, neg, pos)),
         sites=tuple(sites),
-        auc_interval=delong.estimate_interval(neg, pos, np.isin(bins, _EXACT)),
+        auc_interval=delong.estimate_interval(neg, pos, np.isin(bins, _EXACT), bins),
     )
     return {name: float(value) for name, value in metrics.items()}, curves
 

@@ -8,6 +8,7 @@ from fedjob.results.report.page import render
 from fedjob.results.report.summary import read_outcome
 from fedjob.results.views.final_table import Summary
 from fedjob.telemetry import delong, scores
+from fedjob.telemetry.coverage import describe_interval
 from fedjob.telemetry.records import Details, RoundRecord, SiteRound, Status, append, write_status
 
 
@@ -39,21 +40,24 @@ def test_the_interval_is_delongs(negatives, positives, separation):
         assert [interval.low, interval.high] == pytest.approx(compare_all_pairs(*rows), abs=0.001)
 
 
-def test_scores_that_share_bins_give_an_interval_within_the_tolerance_or_none():
+def test_scores_that_share_bins_give_an_interval_within_the_stated_bound_or_none():
     reasons = set()
     for seed, scale in enumerate(np.geomspace(1e-4, 0.3, 60)):
         rows = draw(seed, 15 + 5 * seed % 100, 10, 1, lambda z, scale=scale: scale * z - 4)
         interval = find_interval(*rows)
         reasons.add(interval.reason)
-        if not interval.reason:
-            assert [interval.low, interval.high] == pytest.approx(compare_all_pairs(*rows), abs=delong.TOLERANCE)
+        if interval.low is not None:
+            bound = float(interval.message.split()[-1]) if interval.reason else delong.TOLERANCE
+            assert [interval.low, interval.high] == pytest.approx(compare_all_pairs(*rows), abs=bound)
     assert {"", "CoarseBins"} <= reasons
 
 
 def test_equal_scores_count_half():
     labels, probabilities = draw(0, 80, 60, 1, np.round)
     low, high = compare_all_pairs(labels, probabilities)
-    assert find_interval(labels, probabilities).message.endswith(f"is {low:.4f} to {high:.4f}")
+    tied = find_interval(labels, probabilities)
+    assert (tied.low, tied.high, tied.reason) == (pytest.approx(low), pytest.approx(high), "CoarseBins")
+    assert f"{low:.4f} to {high:.4f} (DeLong; scores that share a bin count as ties;" in describe_interval(tied)
 
     hard = (probabilities > 0.5) * 1.0
     interval = find_interval(labels, hard)
@@ -74,6 +78,7 @@ def test_billions_of_rows_do_not_overflow():
         (draw(0, 23, 37, -20), "NoVariance"),
         (draw(0, 20, 30, 1, np.zeros_like), "NoVariance"),
         (np.tile(draw(0, 20, 30, 1), 3), "RepeatedRows"),
+        (draw(0, 2000, 3000, 1, lambda z: z / 1000 - 4), "CoarseBins"),
     ],
 )
 def test_an_invalid_interval_is_replaced_by_its_reason(rows, reason):
