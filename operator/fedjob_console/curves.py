@@ -13,6 +13,7 @@ from fedjob.api.v1alpha1.job_report import Extent, JobReportSpec
 from fedjob.results.report import page, picture
 from fedjob.results.report.plots import Chart
 from fedjob.results.report.privacy_plots import epsilon_charts
+from fedjob.results.report.site_differences import describe_comparison
 from fedjob.results.report.statistics import histogram
 from fedjob.results.report.summary import Outcome, read_outcome
 from fedjob.results.report.time_plots import time_charts
@@ -31,6 +32,7 @@ class Curves:
     """pictures: as SVG. left_out: further charts. rounds, metrics: the newest global scores, for a table.
 
     completed_rounds: that the records have. tables: results that are not a series of scores.
+    compared: sentences on the comparison of the sites' data.
     """
 
     extent: Extent
@@ -40,6 +42,7 @@ class Curves:
     rounds: tuple[RoundRecord, ...]
     metrics: tuple[str, ...]
     tables: tuple[ResultTable, ...]
+    compared: tuple[str, ...]
 
 
 def draw_curves(report: JobReportSpec) -> Curves:
@@ -56,6 +59,7 @@ def draw_curves(report: JobReportSpec) -> Curves:
         rounds=tuple(scored[-_MOST_TABLE_ROUNDS:]),
         metrics=tuple(outcome.metrics)[:_MOST_TABLE_METRICS],
         tables=list_result_tables(outcome),
+        compared=tuple(describe_comparison(outcome)),
     )
 
 

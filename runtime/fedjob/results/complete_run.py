@@ -8,9 +8,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from ..errors import StateError
 from ..telemetry.records import BEST_FILE, SITE_MODELS_FOLDER, to_json
 from ..transport.objects.tensor_file import read_values
 from .export.source import best_of
+from .report.forest import draw_forest
 from .report.page import leading_charts
 from .report.picture import svg
 from .report.summary import read_outcome
@@ -83,6 +85,21 @@ class CompleteRun:
         return {each.title: pd.DataFrame(dict(each.columns), index=list(each.rows) or None) for each in tables}
 
     @property
+    def covariance(self) -> Any:
+        """The covariance matrix of a regression's coefficients, as a pandas.DataFrame by term. Needs pandas.
+
+        Raises StateError if the run has none, or if it is withheld.
+        """
+        import pandas as pd
+
+        estimates = read_outcome(self.folder).estimates
+        if estimates is None:
+            raise StateError(f"{self.folder}: this run has saved no covariance matrix")
+        if not estimates.covariance:
+            raise StateError(f"{self.folder}: the covariance matrix is withheld: {estimates.note}")
+        return pd.DataFrame(list(estimates.covariance), index=list(estimates.terms), columns=list(estimates.terms))
+
+    @property
     def history(self) -> Any:
         """The global metrics of each round, from 1: a pandas.DataFrame, or a list of dicts without pandas."""
         records = [{"round": record.round + 1, **record.metrics} for record in read_outcome(self.folder).rounds]
@@ -99,4 +116,5 @@ class CompleteRun:
 
     def _repr_svg_(self) -> str | None:
         """Return the picture that a notebook shows."""
-        return svg(leading_charts(read_outcome(self.folder)))
+        outcome = read_outcome(self.folder)
+        return draw_forest(outcome.estimates) if outcome.estimates else svg(leading_charts(outcome))

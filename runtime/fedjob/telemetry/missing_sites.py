@@ -58,6 +58,9 @@ def find_in_rounds(sites: Sequence[str], history: Sequence[RoundRecord]) -> list
             found[site] = MissingSite(site)
         elif part and _lacks_rounds(part.asked, part.answered, part.cause.reason if part.cause else ""):
             found[site] = MissingSite(site, part.asked, part.answered)
+    if history and (estimates := history[-1].details.estimates):  # a fit may omit a site that has answered
+        for omitted in estimates.omitted:
+            found.setdefault(omitted.site, MissingSite(omitted.site))
     return list(found.values())
 
 

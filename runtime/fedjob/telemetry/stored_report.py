@@ -34,6 +34,7 @@ def _list_choices(run_folder: Path, status: Status) -> Iterator[tuple[Extent, Ma
     """Yield the files to try, the most complete first."""
     history = _read_lines(run_folder / HISTORY_FILE)
     if history is not None:
+        history = "\n".join(map(_drop_covariance, history.split("\n")))
         logged = _read_lines(run_folder / METRICS_FILE)
         if logged is not None:
             yield "Complete", {HISTORY_FILE: history, METRICS_FILE: logged}
@@ -55,6 +56,16 @@ def _read_lines(path: Path) -> str | None:
     if len(content) > STORED_REPORT_TEXT.value:
         return None
     return content[: content.rfind(b"\n") + 1].decode()
+
+
+def _drop_covariance(line: str) -> str:
+    """Return a round without its covariance matrix, which no report shows and which could fill a JobReport."""
+    if '"covariance":[[' not in line:
+        return line
+    record = json.loads(line)
+    if estimates := record.get("details", {}).get("estimates"):
+        estimates["covariance"] = []
+    return json.dumps(record)
 
 
 def _select_global_metrics(history: Path, names: set[str]) -> list[dict[str, Any]]:

@@ -5,36 +5,49 @@ from __future__ import annotations
 import csv
 import io
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from fedjob.telemetry.records import Table
 
+CsvCell = str | float | None
+
 TABLES_FILE: Final = "tables.csv"
+ESTIMATES_FILE: Final = "estimates.csv"
+COVARIANCE_FILE: Final = "covariance.csv"
+FOREST_FILE: Final = "forest.svg"
+DERIVED_FILES: Final = (TABLES_FILE, ESTIMATES_FILE, COVARIANCE_FILE, FOREST_FILE)  # must not outlive their history
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "＝", "＋", "－", "＠")
 _BYTE_ORDER_MARK: Final = "\ufeff"  # without it, Excel takes UTF-8 for the system's code page
 
 
 def write_csv(tables: Sequence[Table]) -> str:
     """Return the text of a file. Several tables each follow their title, with an empty line between them."""
-    text = io.StringIO()
-    writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC)
+    rows: list[Iterable[CsvCell]] = []
     for number, table in enumerate(tables):
         if number:
-            writer.writerow([])
+            rows.append([])
         if len(tables) > 1:
-            writer.writerow([_keep_as_text(table.title)])
+            rows.append([table.title])
         names = [("name", table.rows)] if table.rows else []
         columns = [(name, *cells) for name, cells in (*names, *table.text.items(), *table.columns.items())]
-        writer.writerows(map(_write_cell, row) for row in zip(*columns, strict=True))
+        rows += zip(*columns, strict=True)
+    return write_rows(rows)
+
+
+def write_rows(rows: Iterable[Iterable[CsvCell]]) -> str:
+    """Return the text of a file with these rows. None and NaN become empty cells."""
+    text = io.StringIO()
+    writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC)
+    writer.writerows(map(_write_cell, row) for row in rows)
     return _BYTE_ORDER_MARK + text.getvalue()
 
 
-def _write_cell(cell: str | float) -> str | float:
+def _write_cell(cell: CsvCell) -> str | float:
     """Return what a spreadsheet reads as the same text or number. It would take -inf for a formula."""
     if isinstance(cell, str):
         return _keep_as_text(cell)
-    if math.isnan(cell):
+    if cell is None or math.isnan(cell):
         return ""
     return _keep_as_text(str(cell)) if math.isinf(cell) else cell
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from fedjob.results.report.page import render
-from fedjob.results.report.site_differences import grid
+from fedjob.results.report.site_differences import describe_comparison, grid
 from fedjob.results.report.statistics import statistics_charts
 from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry.records import Comparison, Details, Difference, FeatureStatistics, Moments
@@ -36,6 +36,21 @@ def test_the_report_tells_no_difference_from_no_comparison(tmp_path):
     skipped = render(outcome_with(tmp_path / "b", Comparison(skipped="The check is off.")))
     assert "The check is off." in skipped
     assert "no gross difference" not in skipped + render(outcome_with(tmp_path / "c", None))
+
+
+def test_the_all_clear_names_what_was_compared(tmp_path):
+    partial = Comparison(columns=("age",), sites=("a", "b"), gaps="Not compared: c.")
+    told = describe_comparison(outcome_with(tmp_path / "a", partial))
+    assert told == ["The comparison of 'age' at a, b found no gross difference.", "Not compared: c."]
+    (unknown,) = describe_comparison(outcome_with(tmp_path / "b", Comparison()))
+    assert "categories, may not have been compared" in unknown
+
+
+def test_a_difference_does_not_hide_what_was_not_compared(tmp_path):
+    copies = Difference("all columns", "SameRows", ("a", "b"))
+    outcome = outcome_with(tmp_path, Comparison((copies,), skipped="The check is off.", gaps="Not compared: c."))
+    assert describe_comparison(outcome) == ["The check is off.", "Not compared: c."]
+    assert grid(outcome).rows == {"a": ["same rows"], "b": ["same rows"]}
 
 
 def test_a_small_site_that_differs_is_marked_in_the_chart_of_many():

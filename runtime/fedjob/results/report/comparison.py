@@ -16,7 +16,7 @@ from fedjob.results.report.compared_run import ComparedRun
 from fedjob.results.report.differences import Difference, differences
 from fedjob.results.report.scripts import ChangedFile, changed_files
 from fedjob.results.report.series import Point
-from fedjob.telemetry import missing_sites
+from fedjob.telemetry import coverage, missing_sites
 from fedjob.telemetry.privacy import rounded_up
 
 _SETTINGS = 3  # with more differences, none explains a curve by itself
@@ -138,7 +138,8 @@ class Comparison:
                 if feature is None or feature.overall is None:
                     cells.append(("withheld" if feature else "", ""))
                 else:
-                    of = f"{count_text(feature.overall.count)} values, {plural(len(feature.sites), 'site')}"
+                    sites = plural(len(feature.sites), "site") if feature.sites else coverage.sites_text(feature)
+                    of = f"{count_text(feature.overall.count)} values, {sites}"
                     cells.append((f"{metric_text(feature.overall.mean)} {feature.unit}".rstrip(), of))
             columns.append(Column(f"mean {name}", tuple(cells)))
         return columns
@@ -167,6 +168,8 @@ class Comparison:
     def cautions(self) -> list[str]:
         """Return a sentence for each reason why the runs' values may not be alike."""
         found = [*self._unfinished(), *self._lacking_sites(), *self._unlike_models(), *self._unlike_data()]
+        if differing := [run.label for run in self.runs if run.outcome.differences]:
+            found.append(f"Some sites differ grossly or have the same rows; see the report of {names_text(differing)}.")
         if self.averaged_fields:
             found += grouping.describe_doubts(self.groups)
         return [*found, *gain.describe_doubts(self.gains, self.groups)]

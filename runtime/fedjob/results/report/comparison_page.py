@@ -4,6 +4,7 @@ from fedjob.api.limits import REPORT_NAMES
 from fedjob.base.text.formatting import plural
 from fedjob.results.report.comparison import Comparison, by_value
 from fedjob.results.report.comparison_plots import logged_charts, score_charts
+from fedjob.results.report.comparison_tables import compare_estimates, list_other_tables
 from fedjob.results.report.gain import Gain
 from fedjob.results.report.group_plots import gain_chart
 from fedjob.results.report.layout import Section, fill, in_rows
@@ -46,6 +47,8 @@ def render(comparison: Comparison) -> str:
         ],
         common=comparison.common_columns()[:most],
         sections=[section for section in sections if section.charts],
+        estimates=compare_estimates(comparison.runs),
+        tables=list_other_tables(comparison.runs),
         by_value=by_value,
         means=comparison.mean_columns()[:most] if comparison.averaged_fields else [],
         gains=[(gain, list(gain.metrics)[:_GAIN_METRICS], _gain_section(gain)) for gain in comparison.gains],

@@ -26,12 +26,13 @@ from fedjob.results.report.plots import Chart
 
 @dataclass(frozen=True)
 class Section:
-    """A heading with its charts. travel: whether the table of traffic follows."""
+    """A heading with its charts. travel: whether the table of traffic follows. is_collapsed: at the page's end."""
 
     title: str
     note: str
     charts: tuple[Chart, ...]
     travel: bool = False
+    is_collapsed: bool = False
 
 
 def in_rows(drawn: Sequence[Chart]) -> tuple[Chart, ...]:

@@ -9,11 +9,15 @@ from typing import Any
 from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
 from fedjob.base.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
 from fedjob.results.report.classifier_plots import curve_charts, importance_charts
+from fedjob.results.report.estimate_files import render_files
+from fedjob.results.report.estimates import count_sample, tabulate_estimates
+from fedjob.results.report.forest import draw_forest
 from fedjob.results.report.layout import Section, fill, in_rows, write
 from fedjob.results.report.matrix import matrix_charts
+from fedjob.results.report.picture import write_theme_rules
 from fedjob.results.report.plots import LINED_SITES, Chart
 from fedjob.results.report.privacy_plots import epsilon_charts
-from fedjob.results.report.site_differences import grid
+from fedjob.results.report.site_differences import describe_comparison, grid
 from fedjob.results.report.statistics import histogram, statistics_charts
 from fedjob.results.report.summary import Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.results.report.tables import cells
@@ -24,7 +28,7 @@ from fedjob.telemetry import missing_sites, privacy
 from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
-from fedjob.telemetry.table_csv import TABLES_FILE, write_csv
+from fedjob.telemetry.table_csv import DERIVED_FILES, TABLES_FILE, write_csv
 from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 
 REPORT_FILE = "report.html"
@@ -53,6 +57,8 @@ def build(run_folder: Path, target: Path | None = None) -> Path:
     Raises OSError, and ValueError, naming the file, if a file of the run is corrupt or there are no such tables.
     """
     outcome = read_outcome(run_folder)
+    if target is None and outcome.status.ended:  # a full disk may have left the run without them
+        _write_missing_files(outcome, run_folder)
     if target is None or target.suffix.lower() != ".csv":
         return write(target or run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
     if not outcome.tables:
@@ -61,13 +67,21 @@ def build(run_folder: Path, target: Path | None = None) -> Path:
 
 
 def write_reports(run_folder: Path) -> Path:
-    """Write report.html, and tables.csv if the run has tables. Return the former. Raises as `build` does."""
+    """Write report.html, and the files of the run's tables and estimates. Return the former. Raises as `build` does."""
     outcome = read_outcome(run_folder)
-    if outcome.tables:
-        write(run_folder / TABLES_FILE, write_csv(outcome.tables))
-    else:
-        (run_folder / TABLES_FILE).unlink(missing_ok=True)  # of an earlier attempt
+    for name in DERIVED_FILES:
+        (run_folder / name).unlink(missing_ok=True)  # of an earlier attempt
+    _write_missing_files(outcome, run_folder)
     return write(run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
+
+
+def _write_missing_files(outcome: Outcome, run_folder: Path) -> None:
+    files = {TABLES_FILE: write_csv(outcome.tables)} if outcome.tables else {}
+    if outcome.estimates:
+        files |= render_files(outcome.estimates)
+    for name, text in files.items():
+        if not (run_folder / name).exists():
+            write(run_folder / name, text)
 
 
 def render(outcome: Outcome, job_file: str = "") -> str:
@@ -78,8 +92,13 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         outcome=outcome,
         status=outcome.status,
         tiles=_tiles(outcome),
+        cost_tiles=_cost_tiles(outcome),
+        estimates=tabulate_estimates(outcome.estimates) if outcome.estimates else None,
+        forest=draw_forest(outcome.estimates) if outcome.estimates else "",
+        forest_theme=write_theme_rules(".forest"),
+        compared=describe_comparison(outcome),
         means=_means_text(outcome),
-        tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.tables],
+        tables=[(table, cells(table, REPORT_ROWS.value)) for table in outcome.shown_tables],
         grid=grid(outcome),
         most_rows=REPORT_ROWS.value,
         sections=_sections(outcome),
@@ -116,15 +135,22 @@ def _job_file(run_folder: Path) -> str:
 
 
 def _tiles(outcome: Outcome) -> list[Tile]:
+    if outcome.is_analysis and outcome.estimates:
+        return [Tile(label, count) for label, count in count_sample(outcome.estimates).items() if count]
     done = len(outcome.rounds)
     absent = sum(not site.contributed for site in outcome.sites)
-    traffic = outcome.bytes_in + outcome.bytes_out
     tiles = [
         Tile(name, metric_text(value), _first_score(outcome, name))
         for name, value in list(outcome.metrics.items())[:_METRIC_TILES]
     ]
     tiles.append(Tile("Rounds", f"{done} of {outcome.total_rounds}"))
     tiles.append(Tile("Sites", str(len(outcome.sites)), f"{absent} never contributed" if absent else "all contributed"))
+    return tiles
+
+
+def _cost_tiles(outcome: Outcome) -> list[Tile]:
+    tiles = []
+    traffic = outcome.bytes_in + outcome.bytes_out
     if outcome.records:
         tiles.append(Tile("Time in rounds", seconds_text(outcome.seconds), _mean_round(outcome)))
     if traffic:
@@ -180,6 +206,7 @@ def _sections(outcome: Outcome) -> list[Section]:
     if outcome.has_warning(MODEL_NOT_LOADED):
         scored = f"Each point scores {outcome.scored_model}."
     scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
+    costs = in_rows([*time_charts(outcome), *traffic_charts(outcome)])
     sections = [
         Section("Cross-site evaluation", "", in_rows(matrix_charts(outcome.matrix))),
         Section("Statistics", "", in_rows(list(statistics_charts(outcome.statistics, list(outcome.differences))))),
@@ -188,7 +215,7 @@ def _sections(outcome: Outcome) -> list[Section]:
         Section("Logged values", _left_out(outcome.logged_keys, METRICS_FILE), in_rows(logged_charts(outcome))),
         Section("Privacy", "", in_rows(epsilon_charts(outcome))),
         Section("Workflow", "", in_rows(workflow_charts(outcome))),
-        Section("Time and traffic", "", in_rows([*time_charts(outcome), *traffic_charts(outcome)])),
+        Section("Time and traffic", "", costs, is_collapsed=outcome.is_analysis),
         Section("Saved traffic", _TRAVEL_NOTE, tuple(saving_charts(outcome)), travel=True),
     ]
     return [section for section in sections if section.charts]

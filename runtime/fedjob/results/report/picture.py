@@ -59,14 +59,16 @@ def svg(charts: Sequence[Chart], name: str = "") -> str | None:
         for at, (chart, (head, _)) in enumerate(zip(row, heads, strict=True)):
             parts.append(f'<g transform="translate({at * _WIDTH} {top})">{head}{"".join(_plot(chart, below))}</g>')
         top += below + _HEIGHT + 48
-    width = _WIDTH * min(len(shown), 2)
-    size = f'width="{width}" height="{top}"'
+    return draw_frame(parts, _WIDTH * min(len(shown), 2), top, name) if shown else None
+
+
+def draw_frame(parts: Sequence[str], width: int, height: int, name: str) -> str:
+    """Return a standalone picture of these elements on white. name: for screen readers."""
+    size = f'width="{width}" height="{height}"'
     role = f'role="img" aria-label="{escape(one_line(name))}"' if name else 'role="img"'
     return (
-        f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {width} {top}" font-family="sans-serif" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {width} {height}" font-family="sans-serif" '
         f'font-size="11" {role}><rect {size} fill="#fff"/>{"".join(parts)}</svg>'
-        if shown
-        else None
     )
 
 
@@ -82,21 +84,27 @@ def write_theme_rules(container: str) -> str:
 
 def _head(chart: Chart) -> tuple[str, int]:
     """Return the title, note and legend of a chart, and their height."""
-    parts, x, y = [_text(12, 20, name_text(chart.title, 52), 'font-size="13" font-weight="bold"', "--ink")], 12.0, 20
+    parts, x, y = (
+        [draw_text(12, 20, name_text(chart.title, 52), 'font-size="13" font-weight="bold"', "--ink")],
+        12.0,
+        20,
+    )
     for line in textwrap.wrap("; ".join(filter(None, (chart.note, chart.finding))), 68, max_lines=2):
         y += _LINE
-        parts.append(_text(12, y, line))
+        parts.append(draw_text(12, y, line))
     y += _LINE if chart.keys else 0
     for key in chart.keys[:_KEYS]:
         label = name_text(key.label, 56)
         if x + (width := 34 + _LETTER * len(label)) > _WIDTH:
             x, y = 12, y + _LINE
-        stroke = f'stroke="{_colour(key.colour)}" stroke-width="2.5" stroke-dasharray="{key.dash}"'
-        mark = f'<path d="M{x:.0f} {y - 4}h18" {stroke}/>' if key.line else _text(x + 6, y, key.mark, "", key.colour)
-        parts += [mark, _text(x + 22, y, label)]
+        stroke = f'stroke="{find_colour(key.colour)}" stroke-width="2.5" stroke-dasharray="{key.dash}"'
+        mark = (
+            f'<path d="M{x:.0f} {y - 4}h18" {stroke}/>' if key.line else draw_text(x + 6, y, key.mark, "", key.colour)
+        )
+        parts += [mark, draw_text(x + 22, y, label)]
         x += width
     if len(chart.keys) > _KEYS:
-        parts.append(_text(12, y := y + _LINE, f"and {len(chart.keys) - _KEYS} more"))
+        parts.append(draw_text(12, y := y + _LINE, f"and {len(chart.keys) - _KEYS} more"))
     return "".join(parts), y + 12
 
 
@@ -109,11 +117,11 @@ def _plot(chart: Chart, top: int) -> Iterator[str]:
     x = _axis(data, "x", across, left, _WIDTH - 16)
     for value, label in y.ticks:
         yield f'<path d="M{left:.0f} {y.at(value)}H{x.end}" stroke="{_GRID}"/>' * up.get("showgrid", True)
-        yield _text(left - 6, y.at(value) + 4, label, 'text-anchor="end"')
+        yield draw_text(left - 6, y.at(value) + 4, label, 'text-anchor="end"')
     for value, label in x.ticks:
-        yield _text(x.at(value), top + _HEIGHT + 15, label, 'text-anchor="middle"')
+        yield draw_text(x.at(value), top + _HEIGHT + 15, label, 'text-anchor="middle"')
     title = across.get("title", {}).get("text", "")
-    yield _text((left + x.end) / 2, top + _HEIGHT + 33, title, 'text-anchor="middle"')
+    yield draw_text((left + x.end) / 2, top + _HEIGHT + 33, title, 'text-anchor="middle"')
     bars = [trace for trace in data if trace["type"] == "bar"]
     for place, trace in enumerate(bars):
         yield from _bars(trace, x, y, place, len(bars))
@@ -129,7 +137,7 @@ def _axis(data: Sequence[Trace], name: str, layout: dict[str, Any], start: float
         ticks = list(zip(layout["tickvals"], labels, strict=True))
         return Axis(min(values) - 0.6, max(values) + 0.6, start, end, ticks)
     low, high = layout.get("range") or _fit_range(data, name, values)
-    ticks = _number_ticks(low, high, layout) if layout.get("showticklabels", True) else []
+    ticks = number_ticks(low, high, layout) if layout.get("showticklabels", True) else []
     return Axis(low, high, start, end, ticks)
 
 
@@ -169,7 +177,7 @@ def _margin(low: float, high: float) -> float:
     return 0.1 * abs(high) or 1
 
 
-def _number_ticks(low: float, high: float, layout: dict[str, Any]) -> list[tuple[float, str]]:
+def number_ticks(low: float, high: float, layout: dict[str, Any]) -> list[tuple[float, str]]:
     """Return the round numbers of a range, each with its label."""
     power = 10.0 ** math.floor(math.log10((high - low) / _TICK_STEPS))
     step = next(each * power for each in (1, 2, 5, 10, 20) if (high - low) / (each * power) <= _TICK_STEPS)
@@ -190,13 +198,13 @@ def _bars(trace: Trace, x: Axis, y: Axis, place: int, of: int) -> Iterator[str]:
         first = (up if flat else across) + spacing * (0.76 * place / of - 0.38)
         sides, length = (first, first + spacing * 0.72 / of), (0, across if flat else up)
         (x0, x1), (y0, y1) = map(x.at, length if flat else sides), map(y.at, sides if flat else length)
-        yield f'<path d="M{x0} {y0}H{x1}V{y1}H{x0}z" fill="{_colour(colour[at] if isinstance(colour, list) else colour)}"/>'
+        yield f'<path d="M{x0} {y0}H{x1}V{y1}H{x0}z" fill="{find_colour(colour[at] if isinstance(colour, list) else colour)}"/>'
         if (label := trace["text"][at] if "text" in trace else "") and flat:
             inside = x1 - x0 > _LETTER * len(label) + 12
             start = x1 - _LETTER * len(label) - 6 if inside else max(x0, x1) + 6
-            yield _text(start, (y0 + y1) / 2 + 4, label, "", "--paper" if inside else "--ink")
+            yield draw_text(start, (y0 + y1) / 2 + 4, label, "", "--paper" if inside else "--ink")
         elif label and x1 - x0 > 5.4 * len(label):
-            yield _text((x0 + x1) / 2, min(y0, y1) - 3, label, 'text-anchor="middle" font-size="10"')
+            yield draw_text((x0 + x1) / 2, min(y0, y1) - 3, label, 'text-anchor="middle" font-size="10"')
 
 
 def _spacing(positions: Sequence[float]) -> float:
@@ -209,24 +217,26 @@ def _scatter(trace: Trace, x: Axis, y: Axis) -> Iterator[str]:
     path = "".join(f"{'L' if before else 'M'}{point[0]} {point[1]}" for before, point in steps if point)
     if trace.get("fill"):
         opacity = f' opacity="{trace["opacity"]}"' if "opacity" in trace else ""
-        yield f'<path d="{path}z" fill="{_colour(trace["fillcolor"])}"{opacity}/>'
+        yield f'<path d="{path}z" fill="{find_colour(trace["fillcolor"])}"{opacity}/>'
     elif "lines" in trace["mode"]:
         line = trace["line"]
         dashes = line.get("dash", "solid").replace("solid", "none")
-        stroke = f'stroke="{_colour(line["color"])}" stroke-width="{line["width"]}" stroke-dasharray="{dashes}"'
+        stroke = f'stroke="{find_colour(line["color"])}" stroke-width="{line["width"]}" stroke-dasharray="{dashes}"'
         yield f'<path d="{path}" fill="none" {stroke}/>'
     if "markers" in trace["mode"]:
         marker = trace["marker"]
-        ring = f' stroke="{_colour(marker["line"]["color"])}" stroke-width="2.5"' if "line" in marker else ""
-        paint = f'r="{marker["size"] * 0.4:g}" fill="{_colour(marker["color"])}"{ring}'
+        ring = f' stroke="{find_colour(marker["line"]["color"])}" stroke-width="2.5"' if "line" in marker else ""
+        paint = f'r="{marker["size"] * 0.4:g}" fill="{find_colour(marker["color"])}"{ring}'
         yield from (f'<circle cx="{point[0]}" cy="{point[1]}" {paint}/>' for point in points if point)
 
 
-def _text(x: float, y: float, text: str, style: str = "", colour: str = "") -> str:
-    return f'<text x="{x:.0f}" y="{y:.0f}" fill="{_colour(colour)}" {style}>{escape(one_line(text))}</text>'
+def draw_text(x: float, y: float, text: str, style: str = "", colour: str = "") -> str:
+    """Return an element that shows any text literally. style: further attributes."""
+    return f'<text x="{x:.0f}" y="{y:.0f}" fill="{find_colour(colour)}" {style}>{escape(one_line(text))}</text>'
 
 
-def _colour(name: str) -> str:
+def find_colour(name: str) -> str:
+    """Return the colour of a CSS variable in light mode; grey if it has none."""
     return _COLOURS.get(name, _SOFT)
 
 

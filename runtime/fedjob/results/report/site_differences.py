@@ -1,7 +1,8 @@
-"""The columns in which sites differ grossly, as a table of sites by columns."""
+"""The columns in which sites differ grossly, as a table of sites by columns, and what was compared."""
 
 from dataclasses import dataclass
 
+from fedjob.base.text.formatting import names_text, plural
 from fedjob.results.report.summary import Outcome
 
 _COLUMNS, _SITES = 12, 20  # of the table; sites without a difference fill it up
@@ -14,7 +15,12 @@ _WORDS = {
     "Shifted": "other range",
     "Wider": "much wider",
     "Narrower": "much narrower",
+    "SameRows": "same rows",
 }
+_UNKNOWN_COVERAGE = (
+    "The comparison of the sites' data found no gross difference in what it covered. The run does not record what that "
+    "was: some sites and columns, such as categories, may not have been compared."
+)
 
 
 @dataclass(frozen=True)
@@ -26,6 +32,23 @@ class Grid:
     left_out: int
 
 
+def describe_comparison(outcome: Outcome) -> list[str]:
+    """Return sentences on what was compared between the sites, and what was not."""
+    comparison = outcome.comparison
+    if comparison is None:
+        return []
+    sentences = []
+    if comparison.columns:
+        what = names_text([repr(column) for column in comparison.columns], _COLUMNS)
+        if comparison.sites:
+            what += f" at {names_text(comparison.sites, _SITES)}"
+        found = plural(len(outcome.differences), "problem") if outcome.differences else "no gross difference"
+        sentences.append(f"The comparison of {what} found {found}.")
+    elif not outcome.differences and not comparison.skipped:
+        sentences.append(_UNKNOWN_COVERAGE)
+    return [*sentences, *filter(None, (comparison.skipped, comparison.gaps))]
+
+
 def grid(outcome: Outcome) -> Grid:
     """Return the table of a run's differences; the sites that differ come first."""
     words = {
@@ -34,6 +57,8 @@ def grid(outcome: Outcome) -> Grid:
     columns = list(dict.fromkeys(column for _, column in words))
     odd = sorted({site for site, _ in words})
     others = [site.name for site in outcome.sites if site.name not in odd and site.contributed]
+    if (comparison := outcome.comparison) and (comparison.sites or comparison.skipped):
+        others = [site for site in others if site in comparison.sites]  # an empty row would be an all-clear
     sites = odd + others[: max(_SITES - len(odd), 0)]
     rows = {site: [words.get((site, column), "") for column in columns[:_COLUMNS]] for site in sites}
     return Grid(columns[:_COLUMNS], rows, max(len(columns) - _COLUMNS, 0))

@@ -78,4 +78,15 @@ def _by_site(feature: FeatureStatistics, odd: set[str]) -> Chart:
     note += f"; at least {count_text(feature.missing_at_least)} rows have no value" if feature.missing_at_least else ""
     note += f"; {coverage.without(lacks)}" if (lacks := coverage.left_out(feature)) else ""
     layout = {"yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False}}
+    if not feature.sites:  # masks hide the sites' own figures
+        layout["xaxis"] = {"visible": feature.overall is not None}
+        finding = _describe_overall(feature)
+        return Chart(title(feature), note, keys, {"data": traces, "layout": layout}, height=120, finding=finding)
     return Chart(f"{title(feature)} by site", note, keys, {"data": traces, "layout": layout})
+
+
+def _describe_overall(feature: FeatureStatistics) -> str:
+    if (moments := feature.overall) is None:
+        return "withheld"
+    deviation = metric_text(math.sqrt(moments.variance))
+    return f"{metric_text(moments.mean)} ± {deviation}, of {count_text(moments.count)} values"

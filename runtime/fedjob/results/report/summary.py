@@ -20,6 +20,7 @@ from fedjob.telemetry.records import (
     Comparison,
     Contribution,
     Difference,
+    Estimates,
     FeatureStatistics,
     JobRef,
     LoggedValue,
@@ -156,8 +157,33 @@ class Outcome:
     @property
     def tables(self) -> tuple[Table, ...]:
         """The newest tables that the workflow has published, and that of the external validation."""
-        published = next((record.details.tables for record in reversed(self.rounds) if record.details.tables), ())
+        published = self.published_tables
         return (*published, external.tabulate(self.status.external)) if self.status.external else published
+
+    @property
+    def published_tables(self) -> tuple[Table, ...]:
+        """The newest tables that the workflow has published."""
+        return next((record.details.tables for record in reversed(self.rounds) if record.details.tables), ())
+
+    @property
+    def shown_tables(self) -> tuple[Table, ...]:
+        """`tables` for a view that shows them below `estimates`, whose title they do not repeat."""
+        return tuple(replace(t, title="Coefficients") if self.holds_coefficients(t) else t for t in self.tables)
+
+    @property
+    def estimates(self) -> Estimates | None:
+        """The newest fitted statistical model, if any."""
+        return next((record.details.estimates for record in reversed(self.rounds) if record.details.estimates), None)
+
+    def holds_coefficients(self, table: Table) -> bool:
+        """Return whether a table has the coefficients behind `estimates`."""
+        return self.estimates is not None and table.title == self.estimates.title
+
+    @property
+    def is_analysis(self) -> bool:
+        """Whether the run's results are statistics or tables instead of a trained model."""
+        has_figures = bool(self.estimates or self.statistics or self.published_tables)
+        return has_figures and not self.status.model.digest and not self.metrics
 
     @property
     def differences(self) -> Mapping[Difference, int]:

@@ -8,15 +8,19 @@ from collections.abc import Iterator, Sequence
 
 from rich.cells import cell_len
 
-from ...api.limits import SUMMARY_SITES
+from ...api.limits import SUMMARY_NAMED_ROWS, SUMMARY_SITES
 from ...base.text.formatting import name_text, names_text, plural
 from ...base.text.sanitize import one_line
 from ..report.comparison import Column, Comparison
+from ..report.comparison_tables import compare_estimates, list_other_tables
 from ..report.gain import Gain
+from ..report.tables import TextTable
 
 _COLUMNS = 6
 _FIELDS = 12
 _VALUES = 6
+_MODELS = 12
+_TABLES = 4
 _CHARACTERS = 44  # of a value
 
 Table = Sequence[Sequence[str]]  # column by column, each with its heading first
@@ -24,19 +28,68 @@ Table = Sequence[Sequence[str]]  # column by column, each with its heading first
 
 def summary(comparison: Comparison, width: int = 100) -> str:
     """Return the last values, why they may not be alike, and what differs. width: that tables should fit."""
-    notes = (
-        textwrap.wrap(one_line(note), max(width, 40), subsequent_indent="  ", break_on_hyphens=False)
-        for note in comparison.cautions()
-    )
     is_averaged = bool(comparison.averaged_fields)
     fields = [] if is_averaged else list(_fields(comparison, width))  # the groups are named after them
     parts = [
         list((_means if is_averaged else _last_values)(comparison, width)),
         *(list(_gain(gain, width)) for gain in comparison.gains),
-        [line for lines in notes for line in lines],
+        list(_estimates(comparison, width)),
+        *_other_tables(comparison, width),
+        list(_wrap(comparison.cautions(), width)),
         [*fields, *_files(comparison), *comparison.remarks()],
     ]
     return "\n\n".join("\n".join(map(one_line, part)) for part in parts if part)
+
+
+def _wrap(notes: Sequence[str], width: int) -> Iterator[str]:
+    for note in notes:
+        yield from textwrap.wrap(one_line(note), max(width, 40), subsequent_indent="  ", break_on_hyphens=False)
+
+
+def _estimates(comparison: Comparison, width: int) -> Iterator[str]:
+    """Yield the effects and p-values of each run, below its label and its model."""
+    compared = compare_estimates(comparison.runs)
+    if compared is None:
+        return
+    names, *columns = _list_columns(compared.table, width)
+    blocks = []
+    for (label, model), effects, p in zip(compared.models.items(), columns[::2], columns[1::2], strict=True):
+        blocks.append([[label, name_text(model.title, _CHARACTERS), *effects], ["", "", *p]])
+    yield from _split(["", "", *names], blocks[:_MODELS], width)
+    yield from _name_others(list(compared.models)[_MODELS:])
+    yield from _write_notes(compared.table, width)
+
+
+def _other_tables(comparison: Comparison, width: int) -> Iterator[list[str]]:
+    """Yield the lines of each table."""
+    tables = list_other_tables(comparison.runs)
+    for table in tables[:_TABLES]:
+        names, *columns = _list_columns(table, width)
+        yield [table.title, *_split(names, [[column] for column in columns], width), *_write_notes(table, width)]
+    yield list(_name_others([table.title for table in tables[_TABLES:]]))
+
+
+def _list_columns(table: TextTable, width: int) -> Table:
+    rows = [["", *table.columns]]
+    for row in table.rows[: SUMMARY_NAMED_ROWS.value]:
+        rows.append([name_text(row.indented_label, max(width // 2, 16)), *row.cells])
+    return list(zip(*rows, strict=True))
+
+
+def _write_notes(table: TextTable, width: int) -> Iterator[str]:
+    if more := len(table.rows[SUMMARY_NAMED_ROWS.value :]):
+        yield f"The report has {plural(more, 'more row')}."
+    yield from _wrap(table.notes, width)
+
+
+def _split(names: Sequence[str], blocks: Sequence[Table], width: int) -> Iterator[str]:
+    """Yield as many tables as the blocks of columns need, each with the names of the rows."""
+    while blocks:
+        shown = _count_fitting([names], blocks, width)
+        yield from _aligned([names, *(column for block in blocks[:shown] for column in block)])
+        blocks = blocks[shown:]
+        if blocks:
+            yield ""
 
 
 def _last_values(comparison: Comparison, width: int) -> Iterator[str]:

@@ -20,6 +20,8 @@ from fedjob.api.limits import STATUS_CELLS, SUMMARY_NAMED_ROWS, SUMMARY_ROWS, SU
 from fedjob.base.screen import Harmless
 from fedjob.base.text.formatting import count_text, metric_text, name_text, names_text, plural
 from fedjob.results.report import matrix
+from fedjob.results.report.estimates import tabulate_estimates
+from fedjob.results.report.site_differences import describe_comparison
 from fedjob.results.report.statistics import quantile_text, title
 from fedjob.results.report.summary import Outcome, SiteOutcome
 from fedjob.results.report.tables import cells as table_cells
@@ -62,8 +64,12 @@ class Summary:
             yield Harmless(Text(line, style="dim"))
         yield from map(Harmless, _matrix(self.outcome.matrix, options.max_width))
         yield from map(Harmless, _statistics(self.outcome.statistics, options.max_width))
-        for published in self.outcome.tables:
+        if self.outcome.estimates:
+            yield from map(Harmless, _estimates(self.outcome.estimates, options.max_width))
+        for published in self.outcome.shown_tables:
             yield from map(Harmless, _published(published, options.max_width))
+        if self.outcome.is_analysis:
+            yield from (Harmless(Text(line, style="dim")) for line in describe_comparison(self.outcome))
 
 
 def tables(outcome: Outcome, width: int) -> list[Table]:
@@ -125,8 +131,23 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
         yield Text(line, style="yellow")
 
 
+def _estimates(estimates: records.Estimates, width: int) -> Iterator[Table | Text]:
+    """Yield the first rows of the authors' table, and its notes."""
+    table = tabulate_estimates(estimates)
+    rows = table.rows[: SUMMARY_NAMED_ROWS.value]
+    effects, p = (Column(name, tuple(row.cells[at] for row in rows)) for at, name in enumerate(table.columns))
+    longest = max(width - _frameless_room([effects, p]) - _GAP, 12)
+    names = Column("", tuple(name_text(row.indented_label, longest) for row in rows))
+    yield Text(table.title)
+    yield from _fit_columns(names, [effects, p], width)
+    if more := len(table.rows) - len(rows):
+        yield Text(f"Not shown: {plural(more, 'row')}; see the report.", style="dim")
+    yield from map(Text, table.notes)
+    yield Text()
+
+
 def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
-    """Yield the first rows of a workflow's table. One that is too wide loses its frame before it is split."""
+    """Yield the first rows of a workflow's table."""
     most = SUMMARY_NAMED_ROWS.value if table.rows else SUMMARY_ROWS.value
     longest = max(width // 2 - _FRAME, 8)
     names = [Column("", tuple(name_text(name, longest) for name in table.rows[:most]))] if table.rows else []
@@ -134,6 +155,13 @@ def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
     yield Text(table.title)
     if table.note:
         yield Text(table.note, style="dim")
+    yield from _fit_columns(first, others, width)
+    if table.length > most:
+        yield Text(f"Not shown: {plural(table.length - most, 'row')}; see the report.", style="dim")
+
+
+def _fit_columns(first: Column, others: Sequence[Column], width: int) -> Iterator[Table | Text]:
+    """Yield a table. One that is too wide loses its frame before it is split."""
     if _room([first, *others]) <= width:
         yield _table(None, [first, *others])
     else:
@@ -141,8 +169,6 @@ def _published(table: records.Table, width: int) -> Iterator[Table | Text]:
             if number:
                 yield Text()
             yield _remove_frame(_table(None, part))
-    if table.length > most:
-        yield Text(f"Not shown: {plural(table.length - most, 'row')}; see the report.", style="dim")
 
 
 def _laid_out(outcome: Outcome, width: int) -> tuple[list[Table], int]:

@@ -35,7 +35,7 @@ while fedjob.is_running():
 TABLE = "import numpy as np, fedjob\ntable = {'x': np.arange(50.0), 'y': np.arange(50.0) % 7}\n"
 FIT = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}
 WORKFLOWS = {
-    "Regression": (TABLE + "fedjob.fit_regression(table)", {"options": FIT}, "tables.csv"),
+    "Regression": (TABLE + "fedjob.fit_regression(table)", {"options": FIT}, "*.csv"),
     "Alone": (TRAINING, {}, "models/*/model.safetensors"),
     "Statistics": (
         TABLE + "fedjob.send_statistics(table)",

@@ -1,0 +1,55 @@
+"""The tables of several runs: their estimates side by side, and the other tables one after another."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from fedjob.base.text.formatting import names_text
+from fedjob.results.report.compared_run import ComparedRun
+from fedjob.results.report.estimate_text import format_heading
+from fedjob.results.report.estimates import arrange_rows, count_sample, describe_omitted, format_row
+from fedjob.results.report.tables import TextRow, TextTable, format_table
+from fedjob.telemetry.records import Estimates
+
+
+@dataclass(frozen=True)
+class ComparedEstimates:
+    """models: by the label of their run. table: with two columns for each, the effects and their p-values."""
+
+    models: dict[str, Estimates]
+    table: TextTable
+
+
+def compare_estimates(runs: Sequence[ComparedRun]) -> ComparedEstimates | None:
+    """Return the estimates of the runs that have any; None if none has."""
+    by_label = {run.label: run.outcome.estimates for run in runs if run.outcome.estimates}
+    if not by_label:
+        return None
+    models = list(by_label.values())
+    columns = tuple(name for model in models for name in (format_heading(model), "p"))
+    rows = (*_count_samples(models), *(format_row(row, models) for row in arrange_rows(models)))
+    return ComparedEstimates(by_label, TextTable("Estimates", columns, rows, tuple(_write_notes(runs))))
+
+
+def list_other_tables(runs: Sequence[ComparedRun]) -> list[TextTable]:
+    """Return each run's tables with named rows, such as Table 1, except the coefficients behind its estimates."""
+    found = []
+    for run in runs:
+        for table in run.outcome.published_tables:
+            if table.rows and not run.outcome.holds_coefficients(table):
+                found.append(replace(format_table(table), title=f"{table.title}: {run.label}"))
+    return found
+
+
+def _count_samples(models: Sequence[Estimates]) -> Iterator[TextRow]:
+    samples = [count_sample(model) for model in models]
+    for label in samples[0]:
+        if any(sample[label] for sample in samples):
+            yield TextRow(label, tuple(cell for sample in samples for cell in (sample[label] or "–", "")))
+
+
+def _write_notes(runs: Sequence[ComparedRun]) -> Iterator[str]:
+    for run in runs:
+        if run.outcome.estimates and run.outcome.estimates.omitted:
+            yield f"{run.label}: {describe_omitted(run.outcome.estimates)}"
+    if lacking := [run.label for run in runs if not run.outcome.estimates]:
+        yield f"Not in this table: {names_text(lacking)}."
