@@ -18,6 +18,7 @@ from fedjob.workflows.variables import Variables
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples" / "workflows"
+GUIDE = ROOT / "docs/guides/data-scientist/workflows/custom.md"
 TEMPLATE = ROOT / "runtime" / "fedjob" / "cli" / "templates" / "custom-workflow" / "workflow.py"
 FEDAVG_STATE = "from fedjob.workflows.fedavg import State, start\n"
 MODEL = {"w": np.ones(2, np.float32)}
@@ -84,12 +85,13 @@ def test_a_workflow_keeps_its_state_whenever_the_server_is_killed(crash_points) 
 
 
 @pytest.mark.parametrize("name", ["sign_vote.py", "q_fedavg.py", "mifa.py"])
-def test_the_guide_shows_the_examples_as_they_are(name: str) -> None:
-    assert (EXAMPLES / name).read_text() in guide_examples()
+def test_the_guide_links_to_the_examples(name: str) -> None:
+    targets = re.findall(r"\]\((\S+\.py)\)", GUIDE.read_text())
+    assert any((GUIDE.parent / target).samefile(EXAMPLES / name) for target in targets)
 
 
-def guide_examples(page="docs/guides/data-scientist/workflows/custom.md"):
-    return re.findall(r"^```python\n(.*?)^```$", (ROOT / page).read_text(), re.M | re.S)
+def guide_examples():
+    return re.findall(r"^```python\n(.*?)^```$", GUIDE.read_text(), re.M | re.S)
 
 
 def test_the_guide_begins_with_the_template():
@@ -106,11 +108,20 @@ def test_the_template_needs_only_its_state_after_a_restart(crash_points, monkeyp
 
 
 @pytest.mark.integration
-def test_the_guides_variable_outside_the_state_survives_a_restart(crash_points):
+def test_a_variable_outside_the_state_survives_a_restart(crash_points):
     def train(given):
         return FLModel(params={"w": given.params["w"] + np.float32(given.meta["learning_rate"])})
 
-    server = guide_examples("docs/reference/custom-workflows.md")[-1]
+    server = """
+def server(peers, state, workflow, options):
+    rate = options.learning_rate
+    for t in range(state.round, workflow.rounds):
+        task = Train(round=t, params=state.model, meta={"learning_rate": rate})
+        updates = peers.ask_all(peers.clients, task).all()
+        rate *= 0.9
+        state = State(t + 1, mean(updates, "params"))
+        yield state
+"""
     workflow = custom(TEMPLATE.read_text().partition("@dataclass")[0] + FEDAVG_STATE + server, rounds=3)
     for k in crash_points(range(testing.run(workflow, MODEL, {"a": train}).calls)):
         killed = testing.run(workflow, MODEL, {"a": train}, faults=testing.Faults(kill_before=frozenset({k})))
