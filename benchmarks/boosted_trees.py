@@ -1,4 +1,4 @@
-"""Boosted trees: the CPU of a whole job with four sites, against that of XGBoost on the pooled rows."""
+"""Boosted trees: the CPU of a whole job with four sites, against XGBoost on the pooled rows and the last release."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import release
 from figure import Figure, Settings, spread
 from folders import emptied
 from peers.environment import environment
@@ -37,6 +38,9 @@ def measure(settings: Settings) -> Figure:
         goal=f"≤ {GOAL_LARGE:g} × pooled XGBoost; ≤ {GOAL_SMALL:g} × on {few:,} rows, and at most linear from there",
         met=small["ratio"]["median"] <= GOAL_SMALL and large["ratio"]["median"] <= GOAL_LARGE and growth <= GOAL_GROWTH,
         peers={"xgboost": large["xgboost"]["median"]},
+        remarks=[
+            f"{each['rows']:,} rows: {each['toRelease']['median']} × {release.VERSION}" for each in (small, large)
+        ],
         detail={"rounds": rounds, "sizes": [small, large]},
     )
 
@@ -54,6 +58,7 @@ def _compare(settings: Settings, rows: int, python: Path) -> dict[str, Any]:
     run: list[str | Path] = [Path(sys.executable).with_name("fedjob"), "run", folder / "job.json"]
     commands: dict[str, list[str | Path]] = {
         "fedjob": run,
+        "release": ["env", f"PYTHONPATH={release.extract_runtime()}", *run],
         "masked": [*run, "--set", "spec.privacy.secureAggregation=Masks"],
         "xgboost": [python, _SCRIPTS / "with_xgboost.py", folder, str(settings.tree_rounds), json.dumps(OPTIONS)],
     }
@@ -67,6 +72,7 @@ def _compare(settings: Settings, rows: int, python: Path) -> dict[str, Any]:
         "rows": rows,
         **{name: spread((turn[name] for turn in turns), 1) for name in commands},
         "ratio": spread((turn["fedjob"] / turn["xgboost"] for turn in turns), 2),
+        "toRelease": spread((turn["fedjob"] / turn["release"] for turn in turns), 2),
         "loss": {name: round(loss, 4) for name, loss in zip(("fedjob", "xgboost"), losses, strict=True)},
     }
 

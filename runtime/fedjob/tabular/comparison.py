@@ -1,4 +1,4 @@
-"""The comparison of the sites in statistics and regression, with a record of what it covers.  PURE"""
+"""The comparison of the sites in tabular workflows, with a record of what it covers.  PURE"""
 
 from __future__ import annotations
 
@@ -53,8 +53,11 @@ def publish(peers: ServerPeers, columns: Columns, sites: Sequence[str], further:
     """Compare the sites of a result, warn of their differences, and return the record. further: found otherwise."""
     found = [*further, *site_differences.compare_table(columns)]
     distinct = {(each.column, each.kind, each.sites): each for each in found}
-    comparison = site_differences.publish(peers, list(distinct.values()))
+    return add_coverage(site_differences.publish(peers, list(distinct.values())), columns, sites)
 
+
+def add_coverage(comparison: Comparison, columns: Columns, sites: Sequence[str]) -> Comparison:
+    """Return a record that also says which of these columns and sites could be compared."""
     usable = {name: {site for site, own in each.items() if is_comparable(own)} for name, each in columns.items()}
     compared = {name: members for name, members in usable.items() if len(members) > 1}
     if not compared:

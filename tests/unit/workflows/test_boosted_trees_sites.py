@@ -252,3 +252,9 @@ def test_roots_in_other_units_than_the_round_needs_are_asked_for_again(error, mo
     expected, _ = run(hospitals())
     monkeypatch.setattr(Sites, "call_roll", call_roll)
     assert run(hospitals())[0].file == expected.file
+
+
+def test_sites_with_the_same_rows_are_named():
+    result, _ = run({**hospitals(), "c": patients(0)}, OBJECTIVES["Binary"])
+    assert differences(result) == [("all columns", "SameRows", ("a", "c"))]
+    assert result.history[0].details.comparison.columns == ("age", "creatinine")

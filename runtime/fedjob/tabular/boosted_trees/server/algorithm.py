@@ -24,6 +24,7 @@ from ....tensors.tree import Block, Tree
 from ....workflows import site_differences
 from ....workflows.encodings import bytes_in, opaque
 from ....workflows.peers import ServerPeers
+from ...comparison import add_coverage, find_copies
 from .. import growth
 from ..ensemble import Ensemble, read_ensemble
 from ..tasks import HISTOGRAM, Request, Sites
@@ -91,7 +92,7 @@ def _boost(
     if (grown.last_round().sizes == 1).all() and not len(model.sizes):
         why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
         peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
-    peers.describe(replace(details, comparison=_publish(peers, sites, findings)) if findings else details)
+    peers.describe(replace(details, comparison=_publish(peers, sites, findings, features)) if findings else details)
     if findings:
         s = replace(s, survey=opaque(json.dumps(to_json(findings.survey)).encode()), binned=findings.survey.checksums)
     return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, list(totals.exponents()))
@@ -123,14 +124,19 @@ def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedT
     return model.with_trees(growth.grow(histograms, model.cuts, exponents, o))
 
 
-def _publish(peers: ServerPeers, sites: Sites, findings: Findings) -> Comparison | None:
+def _publish(peers: ServerPeers, sites: Sites, findings: Findings, features: Sequence[str]) -> Comparison | None:
     """Warn of what a survey has found, and return its record."""
     if sites.masked:
         log.info(site_differences.MASKED)
         return Comparison(skipped=site_differences.MASKED)
     for message in findings.misfits:
         peers.warn("BinsDoNotFit", message)
-    return None if findings.differences is None else site_differences.publish(peers, findings.differences)
+    if findings.differences is None:
+        return None
+    copies = find_copies({site: sites.checksums[site] for site in sites.present})
+    comparison = site_differences.publish(peers, [*copies, *findings.differences])
+    columns = {name: {site: own[at] for site, own in findings.profiles.items()} for at, name in enumerate(features)}
+    return add_coverage(comparison, columns, sites.sites)
 
 
 def _evaluate(peers: ServerPeers, sites: Sites, model: Ensemble, least_sites: int) -> None:

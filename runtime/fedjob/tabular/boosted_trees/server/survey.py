@@ -43,12 +43,16 @@ class Survey:
 
 @dataclass(frozen=True)
 class Findings:
-    """The result of a survey. differences: None if the sites were not compared. misfits: warnings about the bins."""
+    """The result of a survey. differences: None if the sites were not compared. misfits: warnings about the bins.
+
+    profiles: of each feature at the compared sites.
+    """
 
     cuts: Block
     survey: Survey
     differences: Sequence[Difference] | None = None
     misfits: Sequence[str] = ()
+    profiles: Mapping[str, Sequence[Profile]] = field(default_factory=dict)
 
 
 def find_bins(sites: Sites, model: Ensemble, o: BoostedTreesOptions) -> Findings:
@@ -64,7 +68,7 @@ def find_bins(sites: Sites, model: Ensemble, o: BoostedTreesOptions) -> Findings
     largest = sorted(names, key=lambda site: -sites.rows[site])[:_KEPT_SITES]
     checksums = {site: sites.checksums[site] for site in names}
     survey = Survey(checksums, tuple(map(bin_fit.span_of, intervals)), {site: profiles[site] for site in largest})
-    return Findings(found, survey, _compare(sites, replace(model, cuts=found), profiles, o))
+    return Findings(found, survey, _compare(sites, replace(model, cuts=found), profiles, o), profiles=profiles)
 
 
 def check_bins(sites: Sites, model: Ensemble, survey: Survey, new: Sequence[str], o: BoostedTreesOptions) -> Findings:
@@ -85,7 +89,7 @@ def check_bins(sites: Sites, model: Ensemble, survey: Survey, new: Sequence[str]
     if unchecked:
         warnings.append(f"the bins were found without the rows of {names_text(unchecked, 8)}, and may not suit them")
     return Findings(
-        model.cuts, survey, _compare(sites, model, profiles, o), [f"{each}; {_REMEDY}" for each in warnings]
+        model.cuts, survey, _compare(sites, model, profiles, o), [f"{each}; {_REMEDY}" for each in warnings], profiles
     )
 
 
