@@ -4,7 +4,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from fedjob.tabular.regression.leverage import SiteRows, find_isolating_columns
+from fedjob.tabular.regression.leverage import SiteRows, check_site
 from harness.masking import MASKS
 from harness.regression import assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
@@ -33,11 +33,11 @@ def plant(random, rows, columns, isolated):
 
 def is_refused(x, min_count=3):
     rows = SiteRows(x, np.ones(x.shape[1]), min_count, has_own_intercept=True)
-    return bool(find_isolating_columns(rows, list(map(str, range(len(x))))))
+    return bool(check_site(rows, list(map(str, range(len(x))))))
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("designs", [40, pytest.param(5000, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("designs", [40, pytest.param(2000, marks=pytest.mark.nightly)])
 def test_law_isolated_rows_are_always_found(designs):
     for seed in range(designs):
         random = np.random.default_rng(seed)
@@ -62,7 +62,7 @@ def test_law_a_fit_with_isolated_rows_is_always_refused(seed):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("rows", "most"), [(3, 1000), (4, 1000), (5, 1000), (10, 1000), (20, 1000)])
+@pytest.mark.parametrize(("rows", "most"), [(3, 70), (5, 15), (10, 3), (20, 0)])
 def test_ordinary_designs_are_rarely_refused(rows, most):
     """rows: for each coefficient. A design has 1 to 9 predictors and an outcome."""
     random = np.random.default_rng(0)

@@ -76,7 +76,8 @@ def test_weights_offsets_and_the_covariance_are_those_of_statsmodels(family, mor
 @pytest.mark.parametrize(("family", "outcome"), [("Logistic", 0), ("Logistic", 1), ("Poisson", 0)])
 def test_a_site_whose_effect_is_infinite_is_left_out_and_named(family, outcome, privacy):
     tables, options = hospitals(family), describe_model(family, siteEffects=True, standardErrors="Robust")
-    result = run({"a": tables.pop("a").assign(y=outcome), **tables}, options, **privacy)
+    result = run({"a": tables.pop("a").assign(y=outcome), **tables}, options, required=["a"], **privacy)
+    assert result.history[0].contributors == ("b", "c")
     assert_pooled(table_of(result.history), tables, options)
     estimates = result.history[0].details.estimates
     assert [each.site for each in estimates.omitted] == ["a"]

@@ -19,6 +19,7 @@ from typing import Final, Protocol
 
 import numpy as np
 
+from ...api.v1alpha1.workflows.regression import LEAST_COUNT
 from ...base.text.formatting import names_text
 from ...tensors.tree import Block
 from .sums import sum_products
@@ -26,6 +27,7 @@ from .sums import sum_products
 STEPS: Final = 8
 ROWS_PER_PARAMETER: Final = 3  # as DataSHIELD requires by default
 _LEAST_DAMPING: Final = 0.01
+_ALMOST_ISOLATED: Final = 0.988  # the leverage that this damping just fails to even out, for k = 3
 _ROUNDING: Final = 1e-13  # an eigenvalue below this share of the largest stands for 0
 _NAMED_SHARE: Final = 0.15  # of the largest part of a combination
 
@@ -54,6 +56,13 @@ def find_isolating_columns(rows: Rows, names: Sequence[str]) -> list[str]:
             return []
     parts = _find_most_damped(products[0], products[-1])[-len(names) :]
     return [name for name, part in zip(names, parts, strict=True) if part >= _NAMED_SHARE * parts.max()]
+
+
+def check_site(rows: SiteRows, names: Sequence[str]) -> list[str]:
+    """Return `find_isolating_columns` of one site. A small site may fail that proof and still isolate no pair."""
+    columns = find_isolating_columns(rows, names)
+    is_cleared = columns and rows.min_count == LEAST_COUNT and not rows.has_isolated_pair()
+    return [] if is_cleared else columns
 
 
 def describe_isolation(columns: Sequence[str], min_count: int) -> str:
@@ -86,6 +95,20 @@ class SiteRows:
         limit = 1 / (self.min_count - 0.75)  # a little below 1/(k - 1), which rounded values would just miss
         return not (leverages < limit).all()
 
+    def has_isolated_pair(self) -> bool:
+        """Return whether one or two rows are almost isolated at a site with its own intercept, by trying all pairs."""
+        whitened = _find_whitening(self.multiply([])) @ self._centre(self.weights)
+        basis = np.vstack([np.sqrt(self.weights / self.weights.sum()), np.sqrt(self.weights) * whitened])
+        leverages = (basis**2).sum(axis=0)
+        for row in np.flatnonzero(leverages >= _ALMOST_ISOLATED / 2):
+            shared = basis[:, row] @ basis
+            shared[row] = 0
+            # The larger eigenvalue of each pair's block of the hat matrix.
+            joint = (leverages + leverages[row]) / 2 + np.hypot((leverages - leverages[row]) / 2, shared)
+            if joint.max() >= _ALMOST_ISOLATED:
+                return True
+        return False
+
     def _find_damping(self, whitenings: Sequence[Block]) -> Block:
         # A smooth function of every row: if only a few changed, the difference of two sums would be their values.
         damping = np.ones_like(self.weights)
@@ -106,7 +129,8 @@ class SiteRows:
         if len(weights) >= self.min_count:
             return leverages + shares
         # The indicator of a tiny stratum isolates its rows, but has no coefficient. Only contrasts within it count.
-        return leverages / (1 - shares)
+        contrasts: Block = leverages / (1 - shares)
+        return contrasts
 
     def _centre(self, weights: Block) -> Block:
         if not (self.has_own_intercept and len(weights)):

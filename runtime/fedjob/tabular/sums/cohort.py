@@ -140,11 +140,16 @@ class Cohort:
         if site == ALL_SITES:
             why = f"one of {', '.join(self.sites)} has sent wrong masks or sums"
             raise JobFailed("SumNotOpened", f"{where}: the masks do not cancel: {why}")
-        self._leave_out(site, Absence("Malformed", why))
+        self.leave_out(site, Absence("Malformed", why))
         is_needed = site in self._peers.required or len(self._peers.clients) - len(self.left_out) < self._quorum
         if is_needed and self._quorum:
             raise JobFailed("QuorumNotMet", f"{where} cannot do without {site}: {why}")
         raise BeginAgain
+
+    def leave_out(self, site: str, why: Absence) -> None:
+        """Record that a site has no part in the round."""
+        self.left_out[site] = why
+        self._peers.refuse(site, why)
 
     def _handle_changed_rows(self, site: str, checksum: int) -> None:  # noqa: ARG002
         """Fail the job. A workflow that can continue with other rows overrides this."""
@@ -186,11 +191,7 @@ class Cohort:
     def _send(self, sites: Sequence[str], task: Message, quorum: int) -> Sequence[Message]:
         results = self._peers.ask_all(sites, task, quorum=quorum).all()
         for missing in self._peers.missing():
-            self._leave_out(missing.site, Absence(missing.reason, missing.message, missing.cause))
+            self.leave_out(missing.site, Absence(missing.reason, missing.message, missing.cause))
         if self.masked and any(result.meta.get(ANSWERED) == NEW_KEY for result in results):
             raise BeginAgain
         return results
-
-    def _leave_out(self, site: str, why: Absence) -> None:
-        self.left_out[site] = why
-        self._peers.refuse(site, why)

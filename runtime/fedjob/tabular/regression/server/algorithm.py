@@ -60,10 +60,10 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions) -> 
 
 def _report_omitted_sites(peers: ServerPeers, cohort: Cohort, fit: Fit) -> tuple[Missing, ...]:
     """Warn of the sites whose rows are not in a fit, and return them."""
-    absences = dict(cohort.left_out)
     for site, outcome in fit.uniform_sites.items():
         reason, events = ("OnlyEvents", "only events") if outcome else ("NoEvents", "no events")
-        absences[site] = Absence(reason, f"it has {events}, so its site effect is infinite")
+        cohort.leave_out(site, Absence(reason, f"it has {events}, so its site effect is infinite"))
+    absences = cohort.left_out
     if absences:
         peers.warn("PartialStatistics", f"the regression is without the rows of {grouped(absences.items())}")
     return tuple(Missing(site, why.reason, why.message, why.cause) for site, why in sorted(absences.items()))

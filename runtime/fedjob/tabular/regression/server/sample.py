@@ -71,7 +71,7 @@ def _agree_on_script_terms(
     names: dict[str, tuple[str, ...]] = {}
     for site, answer in answers.items():
         try:
-            names[site] = read(TermNames, json.dumps(answer.meta.get(TERMS)).encode())  # type: ignore[arg-type]
+            names[site] = read(TermNames, json.dumps(answer.meta.get(TERMS)).encode())
         except ValueError:
             cohort.reject(site, "the names of its terms are invalid")
     if len(set(names.values())) > 1:

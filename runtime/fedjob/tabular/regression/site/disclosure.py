@@ -60,7 +60,9 @@ def _count_unusual(values: Block) -> int:
 def _check_combinations(design: Design) -> None:
     options = design.options
     columns = design.stack_columns()
-    names = [*options.terms, *design.script_terms, *options.further_columns.values()]
+    # The name of a script's term may quote the very value that is rare.
+    script_terms = [f"term {at + 1}" for at in range(len(design.script_terms))]
+    names = [*options.terms, *script_terms, *options.further_columns.values()]
     # A threshold needs as many rows for each column. A high minCategoryRows alone does not demand that of a small site.
     feasible = min(options.min_category_rows, design.rows // (2 * (1 + len(columns))))
     min_count = max(options.min_count or LEAST_COUNT, feasible)
@@ -69,7 +71,7 @@ def _check_combinations(design: Design) -> None:
     if options.weights or not design.is_informative.all():
         checked.append(design.select_fitted_rows(min_count))
     for rows in checked:
-        if isolating := leverage.find_isolating_columns(rows, names[: len(rows.columns)]):
+        if isolating := leverage.check_site(rows, names[: len(rows.columns)]):
             remedy = "use fewer terms, merge rare categories, check for mistyped values"
             raise _refuse(leverage.describe_isolation(isolating, min_count), remedy)
 

@@ -60,17 +60,25 @@ def compute_terms(table: Any, make_terms: MakeTerms | None, options: RegressionO
 
 def digest_encoding(matrix: Any) -> int:
     """Return a short digest of the knots and levels of formulaic's model matrix; 0 for any other table."""
-    spec = getattr(matrix, "model_spec", None)
-    if spec is None or not hasattr(spec, "transform_state"):
+    model_spec = getattr(matrix, "model_spec", None)
+    if model_spec is None or not hasattr(model_spec, "transform_state"):
         return 0
-    levels = {name: state.get("categories") for name, (_, state) in spec.encoder_state.items()}
-    text = json.dumps([spec.transform_state, levels], sort_keys=True, default=_convert_to_json)
-    canonical = json.dumps(json.loads(text, parse_int=float))  # one site may read a code as 1, and another as 1.0
-    return int.from_bytes(hashlib.sha256(canonical.encode()).digest()) % (1 << _DIGEST_BITS)
+    levels = {name: state.get("categories") for name, (_, state) in model_spec.encoder_state.items()}
+    text = json.dumps(_simplify([model_spec.transform_state, levels]), sort_keys=True)
+    return int.from_bytes(hashlib.sha256(text.encode()).digest()) % (1 << _DIGEST_BITS)
 
 
-def _convert_to_json(value: Any) -> Any:
-    return value.tolist() if hasattr(value, "tolist") else type(value).__name__
+def _simplify(value: Any) -> Any:
+    """Return the texts and numbers in a value, the latter as floats: one site may read a code as 1, another as 1.0."""
+    if hasattr(value, "tolist"):
+        value = value.tolist()
+    if isinstance(value, dict):
+        return {str(key): _simplify(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_simplify(item) for item in value]
+    if isinstance(value, int | float):
+        return float(value)
+    return value if isinstance(value, str) else None
 
 
 def _call(make_terms: MakeTerms, rows: Any, remedy: str) -> Terms:
