@@ -4,7 +4,6 @@ metadata: {name: regression}
 spec:
   workflow:
     type: Regression
-    rounds: 1
     options:
       family: Logistic
       outcome: malignant
