@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -14,7 +14,7 @@ from .changed_fields import Versions, show_value
 
 _ROUNDS = "spec.workflow.rounds"
 _SITES = "spec.sites"
-_FEATURES = "spec.workflow.options.features"
+_COLUMN_LISTS = ("spec.workflow.options.features", "spec.workflow.options.predictors")
 _METRICS = "spec.privacy.metrics"
 _NOISE = "spec.privacy.differential"
 _EPSILON = "spec.privacy.differential.epsilon"
@@ -30,6 +30,10 @@ _QUORUM = ("spec.workflow.quorum", "spec.workflow.close")  # likewise, but the u
 _CODE = re.compile(
     r"spec\.(trainer\.(image|command|files|env|nodes|processesPerNode)|sites\[[^]]+\]\.(args|env|data|dataVersion)"
     r"|privacy\.secureAggregation)\b"
+)
+_ANSWERED_ONCE = (
+    "sites have sent masked sums, and refuse others in the same job, as the difference could reveal their rows; "
+    "keep this change for a new job, and undo it here"
 )
 
 Repeats = Literal["", "LastTask", "OpenRound", "AllRounds"]
@@ -56,15 +60,24 @@ class Change:
         return f"{self.field}: {self.before} -> {self.after}: {self.effect}"
 
 
-def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) -> list[Change]:
-    """Return every field that differs, in the order of the job file. completed_rounds: of the run that is to go on."""
+def changes(
+    before: FederatedJob, after: FederatedJob, completed_rounds: int, *, has_sums: bool = False
+) -> list[Change]:
+    """Return every field that differs, in the order of the job file. completed_rounds: of the run that is to go on.
+
+    has_sums: a site has answered a sum of its open round.
+    """
     old = before.spec
     new = after.spec
     versions = Versions.of(before, after)
     found = [_describe(field, versions, completed_rounds) for field in versions.changed_fields()]
     same_workflow = old.workflow.type == new.workflow.type
     if same_workflow and not new.workflow.traits.has_model:
-        return _start_statistics_again(found + _reordered_features(versions))
+        found += _find_reordered_columns(versions)
+        has_masked_sums = old.privacy.masks and new.privacy.masks and (has_sums or completed_rounds > 0)
+        if has_masked_sums:
+            return [_check_against_sums(change, new.workflow, completed_rounds) for change in found]
+        return _start_statistics_again(found)
     if old.privacy.differential or new.privacy.differential:
         found = [_check_against_noise(change, old, new) for change in found]
     if same_workflow:
@@ -72,6 +85,15 @@ def changes(before: FederatedJob, after: FederatedJob, completed_rounds: int) ->
     found += _fewer_colluders(old, new)
     found = [_mark_repeated_round(change, new) for change in found]
     return [_add_effect_on_state(change, new.workflow, versions) for change in found]
+
+
+def explain_refusals(found: Sequence[Change]) -> str:
+    """Return the refused changes, with each reason once; "" if there are none."""
+    by_reason: dict[str, list[str]] = {}
+    for change in found:
+        if change.refused:
+            by_reason.setdefault(change.effect, []).append(f"{change.field}: {change.before} -> {change.after}")
+    return "; ".join(f"{', '.join(fields)}: {reason}" for reason, fields in by_reason.items())
 
 
 def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats:
@@ -121,12 +143,25 @@ def _describe_rounds(change: Change, rounds: int, completed: int) -> Change:
     return replace(change, effect=f"{completed} are complete, {rounds - completed} are left")
 
 
-def _reordered_features(versions: Versions) -> list[Change]:
-    """Return a change if the features of statistics are the same but in another order, which no field shows."""
-    was, now = versions.members(_FEATURES)
-    if was == now or sorted(was) != sorted(now):
-        return []
-    return [Change(_FEATURES, show_value(was), show_value(now), "")]
+def _find_reordered_columns(versions: Versions) -> Iterator[Change]:
+    """Yield a change if the columns of a job are the same but in another order, which no field shows."""
+    for field in _COLUMN_LISTS:
+        was, now = versions.members(field)
+        if was != now and sorted(was) == sorted(now):
+            yield Change(field, show_value(was), show_value(now), "")
+
+
+def _check_against_sums(change: Change, workflow: Workflow, completed_rounds: int) -> Change:
+    """Refuse a change that needs other masked sums than those that the sites have answered."""
+    field = change.field
+    needs_other_sums = _is_site(field) or workflow.is_part_of_sums(field.removeprefix("spec."))
+    # A corrected script may finish a job, but it cannot replace a result.
+    replaces_result = _CODE.match(field) and completed_rounds >= workflow.rounds
+    if needs_other_sums or replaces_result:
+        return _refuse(change, _ANSWERED_ONCE)
+    if field.startswith("spec.workflow.options."):
+        return replace(change, effect="the result is computed again, from the same sums", repeats="AllRounds")
+    return change
 
 
 def _start_statistics_again(found: list[Change]) -> list[Change]:

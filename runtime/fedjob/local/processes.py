@@ -178,9 +178,11 @@ def _tell_changes(run: Run) -> bool:
     except (JobFileError, ValueError) as e:
         log.warning("cannot compare the job with the previous attempt's %s: %s", path, e)
         return False
-    found = changes.changes(before, run.job, completed)
-    if refused := [change.text for change in found if change.refused]:
-        raise ConfigError(f"{'; '.join(refused)}; or start a new run without --resume")
+    found = changes.changes(
+        before, run.job, completed, has_sums=attempts.has_masked_sums(run.folder / "state", before.spec)
+    )
+    if refused := changes.explain_refusals(found):
+        raise ConfigError(f"{refused}; or start a new run without --resume")
     for change in found:
         log.warning("changed since attempt %d: %s", run.attempt - 1, change.text)
     if attempts.read(run.folder / "state") is None:  # a run of an earlier release

@@ -46,3 +46,19 @@ def test_a_round_whose_secure_sum_is_being_opened_keeps_its_sites_and_results(tm
         begin(tmp_path, 2, "abd", **masked)
     begin(tmp_path, 3, "abc", **masked, trainer={"command": ["mended"]})
     assert folder.exists()
+
+
+def test_a_masked_regression_keeps_its_sites_once_one_has_answered_a_sum(tmp_path: Path) -> None:
+    def answer(*kinds: str) -> None:
+        with contextlib.closing(Journal(tmp_path / "round-000000")) as journal:
+            for kind in kinds:
+                journal.append("accepted", ask=[kind, 0], site="a")
+
+    options = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}
+    masked = {"workflow": {"type": "Regression", "options": options}, "privacy": {"secureAggregation": "Masks"}}
+    begin(tmp_path, 1, "abc", **masked)
+    answer("Enrol")
+    begin(tmp_path, 2, "abd", **masked)
+    answer("Enrol", "Sum")
+    with pytest.raises(JobFailed, match="sites have sent masked sums"):
+        begin(tmp_path, 3, "abcd", **masked)

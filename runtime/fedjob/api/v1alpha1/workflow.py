@@ -132,6 +132,10 @@ class Workflow(Part):
         """Return the threshold of a workflow with the options minCount and thresholds; None for any other."""
         return None
 
+    def why_masks_need_pooling(self) -> str:
+        """Return why sites cannot apply the threshold to their own rows under masks; "" if they can."""
+        return ""
+
     def describe_disclosure(self) -> Disclosure:
         """Return what the approval page says about this workflow. Override it if `sites_send` does not tell all."""
         when = "in one round" if self.rounds == 1 else f"in each of {self.rounds:,} rounds"
@@ -148,6 +152,13 @@ class Workflow(Part):
         """
         return ""
 
+    def is_part_of_sums(self, field: str) -> bool:
+        """Return whether a field can change what sites add up. Asked only of a masked workflow without a model.
+
+        field: a path within the job's spec.
+        """
+        return field.startswith("workflow.options.")
+
     def note_on_change(self, field: str) -> str:  # noqa: ARG002
         """Return a clause on what becomes of the saved state when a field changes; "" if there is nothing to say.
 
@@ -157,8 +168,13 @@ class Workflow(Part):
 
     @model_serializer(mode="wrap")
     def _with_type(self, dump: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Keep `type` in a dump without defaults, which would otherwise be read back as the default workflow."""
+        """Keep `type` in a dump without defaults, which would otherwise be read back as the default workflow.
+
+        Keep `rounds` too: earlier releases require it of every workflow, and the digests of approvals include it.
+        """
         plain: dict[str, Any] = dump(self)
+        if "rounds" not in plain and self.rounds == type(self).model_fields["rounds"].default:
+            plain = {"rounds": self.rounds, **plain}
         return plain if self.type == DEFAULT_TYPE else {"type": self.type, **plain}
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from ...api.v1alpha1 import adoption
+from ...api.v1alpha1.workflows import read_rounds
 from ...base.earlier_messages import forbids_other_sites
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
 from ...jobfile import JobFileError, site_state
-from ...jobfile.changes import Change
+from ...jobfile.changes import Change, explain_refusals
 from ...jobfile.changes import changes as differences
 from ..client import Connection
 from ..errors import ApiFailure, ClusterError, JobNotFound, JobStateError
@@ -84,7 +85,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
     if _has_failed(before) and unseen_since(job) is not None:
         raise ClusterError(f"no operator has picked up {name} yet; see: {call('status', job)}")
     done = 0 if from_start else _completed(job)  # the last report may have come after the failure
-    total = job["spec"]["workflow"]["rounds"]
+    total = read_rounds(job["spec"]["workflow"])
     place = f"at round {done + 1} of {total}" if done < total else "after its last round"
     if adoption.adoption_of(job) and not (done or from_start):
         place = "from the checkpoint on its volume"  # only its server can read the round
@@ -160,8 +161,8 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
         found = differences(stored(before), new, _completed(before))
     except JobFileError as e:  # the file mends it
         return [Change("spec", "invalid", "valid", f"mends {e}")]
-    if refused := [change.text for change in found if change.refused]:
-        raise ClusterError(one_line("; ".join(refused)))
+    if refused := explain_refusals(found):
+        raise ClusterError(one_line(refused))
     return [change for change in found if change.field != "spec.suspend"]
 
 

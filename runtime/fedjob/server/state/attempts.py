@@ -12,6 +12,7 @@ import logging
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from ...api import FederatedJob, JobSpec
 from ...api.config import ServerConfig
@@ -19,11 +20,12 @@ from ...base.files import atomic_write, remove_temporary
 from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
 from ...jobfile import site_state
-from ...jobfile.changes import Change, Repeats, changes, repeated
+from ...jobfile.changes import Change, Repeats, changes, explain_refusals, repeated
 from ...privacy import attempt_settings
 from ...privacy.secure_aggregation.settings import masking_of
 from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
 from ...telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
+from ...telemetry.table_csv import DERIVED_FILES, TABLES_FILE
 from . import opened_round, sent_tasks
 from .job_record import JobRecord
 from .journal import Journal
@@ -157,14 +159,30 @@ def _changes(config: ServerConfig, last: Attempt, scripts: str) -> list[Change]:
     completed = 0
     with contextlib.suppress(ValueError):  # the server reports a damaged history
         completed = sum(record.kind == "Train" for record in read_history(config.run / HISTORY_FILE))
-    found = changes(last.job, config.job, completed)
+    found = changes(last.job, config.job, completed, has_sums=has_masked_sums(config.state, last.job.spec))
     if last.workflow_code != _join_workflow_code(config) or (scripts and last.scripts not in ("", scripts)):
         found.append(Change("scripts", "former", "edited", "an unfinished round starts again", repeats="OpenRound"))
-    if refused := [change.text for change in found if change.refused]:
-        raise JobFailed("ChangeRefused", "; ".join(refused))
+    if refused := explain_refusals(found):
+        raise JobFailed("ChangeRefused", refused)
     for change in found:
         log.info("changed since attempt %d: %s", last.number, change.text)
     return found
+
+
+def has_masked_sums(state: Path, spec: JobSpec) -> bool:
+    """Return whether a site has answered more than the roll call in the open round of a masked job without a model."""
+    if spec.workflow.traits.has_model or not spec.privacy.masks:
+        return False
+    records = _read_last_journal(sorted(state.glob("round-*")))
+    answered_kinds = {record["ask"][0] for record in records if record["event"] == "accepted"}
+    return len(answered_kinds) > 1
+
+
+def _read_last_journal(folders: list[Path]) -> list[dict[str, Any]]:
+    for folder in folders[-1:]:
+        with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
+            return journal.records
+    return []
 
 
 def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
@@ -178,10 +196,12 @@ def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
         log.info("%s starts again, without the results that it had", round_text(_number(folder)))
         shutil.rmtree(folder)
     if what == "AllRounds":
-        if (result := config.run / STATISTICS_FILE).exists():
-            result.rename(result.with_stem(f"{result.stem}-attempt-{config.attempt - 1}"))
+        for result in (config.run / STATISTICS_FILE, config.run / TABLES_FILE):
+            if result.exists():
+                result.rename(result.with_stem(f"{result.stem}-attempt-{config.attempt - 1}"))
         others = (config.state / WARNINGS_FILE, config.run / HISTORY_FILE, config.run / STATUS_FILE)
-        for path in (*(config.state / _CHECKPOINT).glob("*"), *others):
+        derived = (config.run / name for name in DERIVED_FILES)
+        for path in (*derived, *(config.state / _CHECKPOINT).glob("*"), *others):
             path.unlink(missing_ok=True)
 
 
@@ -191,10 +211,7 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
     Raises JobFailed if its roster would change, as the sites would refuse that. With noise, the server discards
     such a round instead.
     """
-    records = []
-    for folder in folders[-1:]:
-        with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
-            records = journal.records
+    records = _read_last_journal(folders)
     if not any(record.get("ask", [""])[0] == OPEN.name for record in records):
         return False
     now = {site.name for site in config.job.spec.training_sites}

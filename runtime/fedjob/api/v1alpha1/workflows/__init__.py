@@ -7,7 +7,7 @@ A new workflow needs a module here, a place in `AnyWorkflow`, a module in `fedjo
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Final, get_args
+from typing import Annotated, Any, Final, get_args
 
 from ..traits import UNKNOWN_WORKFLOW, Traits
 from ..workflow import BY_TYPE, DEFAULT_TYPE, Workflow
@@ -97,6 +97,11 @@ def traits_of(workflow_type: str | None) -> Traits:
     """
     known = CLASSES.get(DEFAULT_TYPE if workflow_type is None else workflow_type)
     return UNKNOWN_WORKFLOW if known is None else known.traits
+
+
+def read_rounds(workflow: Mapping[str, Any]) -> int:
+    """Return the rounds of a stored `spec.workflow`. The API server lets a workflow of a single round omit them."""
+    return int(workflow.get("rounds", 1))
 
 
 def types_where(holds: Callable[[Traits], bool]) -> tuple[str, ...]:

@@ -236,6 +236,13 @@ class Regression(Workflow):
         """See `Workflow.find_threshold`."""
         return Threshold(self.options.min_count or LEAST_COUNT, self.options.is_pooled)
 
+    def is_part_of_sums(self, field: str) -> bool:
+        """See `Workflow.is_part_of_sums`."""
+        option = field.removeprefix("workflow.options.")
+        if option in ("minCount", "minCategoryRows"):  # otherwise, each site checks its rows before the first sum
+            return self.options.is_pooled
+        return super().is_part_of_sums(field) and option not in ("confidence", "maxIterations", "standardErrors")
+
     def describe_disclosure(self) -> Disclosure:
         """See `Workflow.describe_disclosure`."""
         options = self.options
