@@ -16,7 +16,7 @@ def workflow_rules(workflow: Schema) -> Iterator[Rule]:
     options = {f"options.{name}": node for name, node in fields["options"]["properties"].items()}
     untrained = [name for name, each in workflow[VARIANTS].items() if each["properties"]["rounds"]["minimum"] == 0]
     yield Rule(
-        f"self.rounds > 0 || self.type in {untrained}",
+        f"!has(self.rounds) || self.rounds > 0 || self.type in {untrained}",
         f"spec.workflow.rounds: must be at least 1 unless type is {either(untrained)}",
     )
     for path, node in {**fields, **options}.items():
@@ -24,4 +24,6 @@ def workflow_rules(workflow: Schema) -> Iterator[Rule]:
         if types := node.get(ONLY_IN):
             yield Rule(f"!{there} || self.type in {types}", f"{path}: must not be set unless type is {either(types)}")
         if types := node.get(REQUIRED_IN):
-            yield Rule(f"{there} || !(self.type in {types})", f"{path}: must be set if type is {either(types)}")
+            others = [name for name in workflow[VARIANTS] if name not in types]
+            when = f"unless type is {either(others)}" if len(others) < len(types) else f"if type is {either(types)}"
+            yield Rule(f"{there} || !(self.type in {types})", f"{path}: must be set {when}")

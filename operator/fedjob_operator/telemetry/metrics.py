@@ -20,6 +20,7 @@ from prometheus_client.registry import Collector
 
 from fedjob import __version__
 from fedjob.api.v1alpha1.adoption import job_uid
+from fedjob.api.v1alpha1.workflows import read_rounds
 
 from .. import names
 from ..resources import deprecated
@@ -168,7 +169,7 @@ class JobCollector(Collector):
         live = [raw for raw in jobs if _recent(raw, now, _FINISHED_FOR)]
         yield _gauge("fedjob_job_round", "Completed rounds.", live, lambda raw: _progress(raw).get("completedRounds"))
         yield _gauge(
-            "fedjob_job_rounds_target", "Requested rounds.", live, lambda raw: raw["spec"]["workflow"]["rounds"]
+            "fedjob_job_rounds_target", "Requested rounds.", live, lambda raw: read_rounds(raw["spec"]["workflow"])
         )
         yield _gauge("fedjob_job_server_restarts", "Restarts of the server.", live,
                      lambda raw: ((raw.get("status") or {}).get("server") or {}).get("restarts"))  # fmt: skip

@@ -124,7 +124,7 @@ def _parsed(override: Override, node: Schema, path: FieldPath) -> object:
     if type_of(node) == "string" and text != "null" and not text.startswith(("'", '"')):
         return text
     try:
-        return read_yaml(text, override.origin)[0]
+        return read_yaml(text, override.origin, path)[0]
     except JobFileError as error:
         raise _wrong(error.problems[0].message, path, override) from None
 

@@ -11,13 +11,15 @@ import json
 import re
 import tomllib
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
 import yaml
 
 from fedjob.base.text.sanitize import one_line
 from fedjob.jobfile import syntax_hints
+from fedjob.jobfile.codes import find_parsed_codes, is_code
+from fedjob.jobfile.empty_fields import value_at
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.quoting import advise_quotes
 from fedjob.jobfile.schema import FieldPath, Schema, allowed, find, type_of
@@ -41,13 +43,17 @@ FLOAT = re.compile(
     r"[-+]?([0-9]+\.[0-9]*|\.[0-9]+|[0-9]+(?=[eE]))([eE][-+]?[0-9]+)?|[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)"
 )
 AMBIGUOUS = re.compile(r"[-+]?([0-9][0-9_]*|0[xX][0-9a-fA-F_]+|0o[0-7_]+|0[bB][01_]+|[0-9]+(:[0-9]+)+)")
+_TOML_INTEGER = re.compile(r"(?<![\w.\"'+-])[-+]?[0-9]\w{0,128}(?![\w.\"'])")
 
 
-def read_yaml(text: str, source: str) -> tuple[object, Spots]:
-    """Return the only document in `text` and the position of each value. Raises JobFileError."""
+def read_yaml(text: str, source: str, path: FieldPath = ()) -> tuple[object, Spots]:
+    """Return the only document in `text` and the position of each value. Raises JobFileError.
+
+    path: of the document within a job, if it is only a part.
+    """
     reader = _YamlReader(text, source)
     try:
-        return reader.document(), reader.spots
+        return reader.document(path), reader.spots
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         what = ", ".join(part for part in (error.context, error.problem) if part)
@@ -96,6 +102,7 @@ def read_json(text: str, source: str) -> tuple[object, Spots]:
         spots = {}
     if twice:
         raise _given_twice(source, sorted(twice)[0])
+    _respell_codes(document, lambda: json.loads(text, parse_float=str, parse_int=str))
     return document, spots
 
 
@@ -115,7 +122,32 @@ def read_toml(text: str, source: str) -> tuple[object, Spots]:
     except ValueError as error:  # an impossible date, an integer of thousands of digits
         raise JobFileError(source, [Problem(f"invalid TOML: {one_line(str(error))}")]) from None
     _check_size(document, source)
+    _respell_codes(document, lambda: tomllib.loads(text, parse_float=str))
+    _check_integer_codes(document, text, source)
     return document, toml_spots(text)
+
+
+def _respell_codes(document: object, read_spellings: Callable[[], object]) -> None:
+    """Give codes their text back. read_spellings: parses the document again, with numbers as text."""
+    paths = list(find_parsed_codes(document))
+    if not paths:
+        return
+    spellings = read_spellings()
+    for path in paths:
+        value_at(document, path[:-1])[path[-1]] = value_at(spellings, path)
+
+
+def _check_integer_codes(document: object, text: str, source: str) -> None:
+    """Reject codes such as 18_25 and +1 in TOML, whose parser cannot keep the spelling of an integer."""
+    paths = {str(value_at(document, path)): path for path in find_parsed_codes(document)}
+    for spelling in _TOML_INTEGER.findall(text):
+        try:
+            parsed = str(int(spelling, 0))
+        except ValueError:
+            continue
+        if parsed in paths and parsed != spelling:
+            message = f"TOML reads {spelling} as {parsed}; put this code in quotes"
+            raise JobFileError(source, [Problem(message, paths[parsed])])
 
 
 def _check_names(text: str, source: str) -> None:
@@ -125,7 +157,12 @@ def _check_names(text: str, source: str) -> None:
             raise JobFileError(source, [_too_deep(number)])
 
 
-READERS = {".yaml": read_yaml, ".yml": read_yaml, ".json": read_json, ".toml": read_toml}
+READERS: dict[str, Callable[[str, str], tuple[object, Spots]]] = {
+    ".yaml": read_yaml,
+    ".yml": read_yaml,
+    ".json": read_json,
+    ".toml": read_toml,
+}
 
 
 def _given_twice(source: str, name: str) -> JobFileError:
@@ -178,12 +215,12 @@ class _YamlReader:
         self._bytes = 0  # of the names and scalars so far, with aliases expanded
         self._room = MAX_FILE_BYTES - len(text.encode(errors="replace"))  # for the text that aliases repeat
 
-    def document(self) -> object:
+    def document(self, path: FieldPath) -> object:
         """Return the value of the document, None for an empty text."""
         next(self._events)  # stream start
         if isinstance(next(self._events), yaml.StreamEndEvent):
             return None
-        value = self._value(next(self._events), (), 1, None)
+        value = self._value(next(self._events), path, 1, None)
         next(self._events)  # document end
         after = next(self._events)
         if not isinstance(after, yaml.StreamEndEvent):
@@ -228,6 +265,10 @@ class _YamlReader:
         if self._room < 0:
             why = f"larger than {MAX_FILE_BYTES} bytes, with aliases expanded; put long text into one file or variable"
             self._fail(why, path, event)
+        if any(find_parsed_codes(value, path)):
+            self._fail(
+                f"alias *{event.anchor} has numbers or booleans of another field; write out the codes", path, event
+            )
         return value
 
     def _sequence(self, path: FieldPath, depth: int) -> list[object]:
@@ -265,15 +306,17 @@ class _YamlReader:
             return text
         if text in _NULL:
             return None
-        if text in _TRUE or text in _FALSE:
+        is_boolean = text in _TRUE or text in _FALSE
+        needs_quotes = is_boolean or FLOAT.fullmatch(text) or AMBIGUOUS.fullmatch(text)
+        if not needs_quotes or is_code(path):
+            return text
+        if is_boolean:
             return text in _TRUE
         if _INT.fullmatch(text) and len(text) <= 1000:
             return int(text)
         if FLOAT.fullmatch(text):
             return float(text.lower().replace(".inf", "inf").replace(".nan", "nan"))
-        if _INT.fullmatch(text) or AMBIGUOUS.fullmatch(text):
-            self._fail(f"got {shown(text)[1:-1]}, expected {_instead_of(text, find(path))}", path, event)
-        return text
+        return self._fail(f"got {shown(text)[1:-1]}, expected {_instead_of(text, find(path))}", path, event)
 
     def _fail(self, message: str, path: FieldPath, event: Any) -> NoReturn:
         raise JobFileError(self._source, [Problem(message, path, event.start_mark.line + 1)])

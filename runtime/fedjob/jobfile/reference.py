@@ -19,7 +19,7 @@ from fedjob.api.v1alpha1.site_job import SiteJobSpec, SiteJobStatus
 from fedjob.api.v1alpha1.status import JobStatus
 from fedjob.api.v1alpha1.workflow import DEFAULT_TYPE
 from fedjob.jobfile.schema import WORKFLOW, FieldPath, Schema, allowed, fields, find, inlined
-from fedjob.jobfile.variants import ONLY_IN, VARIANTS
+from fedjob.jobfile.variants import ONLY_IN, REQUIRED_IN, VARIANTS
 
 _HEAD = """\
 # Job reference
@@ -157,6 +157,8 @@ def _row(path: FieldPath, node: Schema, required: bool) -> str:
 def _default(node: Schema, required: bool) -> str:
     if required:
         return "required"
+    if REQUIRED_IN in node and "properties" not in node:
+        return "required, unless the workflow has a default"
     if "default" not in node or node["default"] in ([], {}):
         return ""
     default = node["default"]

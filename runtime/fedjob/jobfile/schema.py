@@ -13,6 +13,7 @@ from pydantic_core import core_schema
 
 from fedjob.api.v1alpha1.job import FederatedJob
 from fedjob.api.v1alpha1.workflow import DEFAULT_TYPE
+from fedjob.api.v1alpha1.workflows.tabular import CODE_TYPES
 from fedjob.jobfile.variants import VARIANTS, merged
 
 Schema = dict[str, Any]
@@ -158,8 +159,8 @@ def type_of(node: Schema) -> str:
 
 
 def takes_integers(node: Schema) -> bool:
-    """Return whether a string may also be written as an integer, as Kubernetes quantities may."""
-    return node.get("type") == ["integer", "string"]
+    """Return whether a string may also be written as an integer, as Kubernetes quantities and codes may."""
+    return node.get("type") in (["integer", "string"], CODE_TYPES)
 
 
 def _whole_number(node: Schema) -> str:

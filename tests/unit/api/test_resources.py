@@ -33,6 +33,8 @@ def bounded(node: dict[str, Any]) -> bool:
     match node.get("type"):
         case "string":
             return "maxLength" in node or "enum" in node or "const" in node
+        case ["boolean", "number", "string"]:
+            return "maxLength" in node
         case ["integer", "string"]:
             return "maxLength" in node and "minimum" in node
         case "integer":

@@ -30,6 +30,8 @@ def bounded(node: dict[str, Any]) -> bool:
     match node.get("type"):
         case "string":
             return "maxLength" in node or "enum" in node or "const" in node
+        case ["boolean", "number", "string"]:
+            return "maxLength" in node
         case ["integer", "string"]:
             return "maxLength" in node and "minimum" in node
         case "integer":
@@ -66,7 +68,6 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "metadata.name",
         "spec",
         "spec.workflow",
-        "spec.workflow.rounds",
         "spec.workflow.stopWhen.metric",
         "spec.trainer",
         "spec.trainer.env.[].name",

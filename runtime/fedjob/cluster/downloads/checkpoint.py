@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from ...api.v1alpha1.names import INITIAL_FILE, MADE_INITIAL_FILE, STATE_FOLDER
+from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
@@ -62,7 +63,7 @@ async def download_checkpoint(cluster: Connection, job: Raw, output: Path | None
         raise TargetExists(f"{output} exists; {OVERWRITE_HINT}")
     async with Volume(cluster, job, image) as volume:
         rounds, target = await save(volume, output, force=force)
-    notify(f"this is the model after {plural(rounds, 'round')} of {job['spec']['workflow']['rounds']}")
+    notify(f"this is the model after {plural(rounds, 'round')} of {read_rounds(job['spec']['workflow'])}")
     write_other_formats(target, read_base(job))
     warn_of_missing_sites(job)
     return target
@@ -132,7 +133,7 @@ async def _hold(volume: Volume, *manifest: str) -> _Held | None:
     if not (model := json.loads(await volume.output(program))):
         return None
     rounds = int(Path(model["file"]).stem.rpartition("-")[2])  # the file is named for the round that made it
-    rounds = min(rounds, volume.job["spec"]["workflow"]["rounds"])  # or for the final evaluation
+    rounds = min(rounds, read_rounds(volume.job["spec"]["workflow"]))  # or for the final evaluation
     return _Held(model["held"], model["digest"], rounds) if rounds else None
 
 

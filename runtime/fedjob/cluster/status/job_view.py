@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
+from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import warning_text
 from ...base.text.sanitize import one_line
 from ...telemetry import contribution, missing_sites, privacy
@@ -127,7 +128,7 @@ def summarize(job: Raw) -> Headline:
         study=describe_study(study["title"], study.get("purpose"), study.get("ethicsReference")) if study else None,
         state=str(status.get("state") or "Pending"),
         completed_rounds=progress.get("completedRounds") or 0,
-        total_rounds=progress.get("totalRounds") or job["spec"]["workflow"]["rounds"],
+        total_rounds=progress.get("totalRounds") or read_rounds(job["spec"]["workflow"]),
         eta_seconds=progress.get("etaSeconds") or 0,
         site_summary=(status.get("siteSummary") or {}).get("text") or "",
         metrics=tuple(_describe_metric(metric) for metric in status.get("metrics") or ()),

@@ -1,17 +1,41 @@
 """What statistics and regression have in common: columns, categories, and where thresholds apply."""
 
+import math
 from collections.abc import Iterator
-from typing import Annotated, Literal
+from typing import Annotated, Any, Final, Literal
 from unicodedata import normalize
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from fedjob.api.v1alpha1.fields import Broken, Part
+
+CODE_TYPES: Final[list[Any]] = ["boolean", "number", "string"]  # in the JSON schema, of text that needs no quotes
+
+
+def _spell_code(code: Any) -> object:
+    """Return a number or a boolean, also one of NumPy, as text. Job files keep their own spelling instead."""
+    value = code.item() if getattr(code, "shape", None) == () else code
+    if isinstance(value, bool):
+        return str(value).lower()
+    is_integer = isinstance(value, int) and abs(value) < 2**63
+    is_finite_float = isinstance(value, float) and math.isfinite(value)
+    return str(value) if is_integer or is_finite_float else code
+
 
 ColumnName = Annotated[
     str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="a column name on one line")
 ]
-Category = Annotated[str, Field(min_length=1, max_length=128, pattern=r"^[^\x00\t\n\r]+$", title="text on one line")]
+Category = Annotated[
+    str,
+    Field(
+        min_length=1,
+        max_length=128,
+        pattern=r"^[^\x00\t\n\r]+$",
+        title="text on one line",
+        json_schema_extra={"type": CODE_TYPES},
+    ),
+    BeforeValidator(_spell_code),
+]
 
 
 def is_unset(value: object) -> bool:
