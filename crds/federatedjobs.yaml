@@ -45,8 +45,6 @@ spec:
               workflow:
                 description: Algorithm of the job, and when a round counts.
                 type: object
-                required:
-                - rounds
                 properties:
                   type:
                     description: Algorithm of the workflow.
@@ -355,6 +353,14 @@ spec:
                         description: 'Alone: Whether every site also evaluates the models of the other sites. A site''s policy must then allow
                           CrossSiteEvaluation too.'
                         type: boolean
+                      thresholds:
+                        description: 'Statistics, Regression: Which rows minCount applies to. PerSite: those of each site. Pooled: those of all
+                          sites together, so that small sites can take part. The server then reads small pooled cells before it suppresses them.
+                          Pooled needs secure aggregation and each site''s consent in its policy, and gives no results by site. Default: PerSite.'
+                        type: string
+                        enum:
+                        - PerSite
+                        - Pooled
                       features:
                         description: 'Statistics: Columns to summarize. No other leaves a site.'
                         type: array
@@ -386,11 +392,15 @@ spec:
                               minItems: 2
                               maxItems: 64
                               items:
-                                type: string
+                                x-kubernetes-int-or-string: true
                                 minLength: 1
                                 maxLength: 128
                                 pattern: ^[^\x00\t\n\r]+$
                               x-kubernetes-list-type: atomic
+                            median:
+                              description: 'Statistics: Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact
+                                with pooled thresholds, and otherwise estimated from each site''s quantiles. Default: false.'
+                              type: boolean
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -399,7 +409,9 @@ spec:
                         minimum: 2
                         maximum: 256
                       minCount:
-                        description: 'Statistics: Fewest values behind any number that a site sends. It suppresses smaller features and bins.'
+                        description: 'Statistics: Fewest rows behind any published figure. Smaller features, cells and bins are suppressed. Regression:
+                          Fewest rows that any combination of the model''s columns may set apart, checked by leverage. The fit needs about as
+                          many rows for each coefficient. Default: 3.'
                         type: integer
                         format: int64
                         minimum: 3
@@ -435,14 +447,14 @@ spec:
                             minItems: 2
                             maxItems: 16
                             items:
-                              type: string
+                              x-kubernetes-int-or-string: true
                               minLength: 1
                               maxLength: 128
                               pattern: ^[^\x00\t\n\r]+$
                             x-kubernetes-list-type: atomic
                       tableOne:
                         description: 'Statistics: Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature
-                          has categories.'
+                          has categories or median.'
                         type: boolean
                       objective:
                         description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
@@ -490,22 +502,42 @@ spec:
                         x-kubernetes-list-type: atomic
                       family:
                         description: 'Regression: Linear: least squares. Logistic: an outcome of 0 or 1, with odds ratios. Poisson: a count, with
-                          rate ratios.'
+                          rate ratios. Cox: the time to an event, stratified by site, with hazard ratios.'
                         type: string
                         enum:
                         - Linear
                         - Logistic
                         - Poisson
+                        - Cox
                       outcome:
-                        description: 'Regression: Name of the column to explain. Allowed: a column name on one line.'
+                        description: 'Regression: Name of the column to explain. For Cox: whether the row''s time ends with the event. Allowed:
+                          a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      outcomeCategories:
+                        description: 'Regression: The two values of a binary outcome, the event last, such as [alive, dead]. Default: the outcome
+                          is a number, yes or no, or true or false.'
+                        type: array
+                        minItems: 2
+                        maxItems: 2
+                        items:
+                          x-kubernetes-int-or-string: true
+                          minLength: 1
+                          maxLength: 128
+                          pattern: ^[^\x00\t\n\r]+$
+                        x-kubernetes-list-type: atomic
+                      time:
+                        description: 'Regression: For Cox: the column with the time until the event or censoring. No time leaves a site. Allowed:
+                          a column name on one line.'
                         type: string
                         minLength: 1
                         maxLength: 128
                         pattern: ^[^\x00\t\n\r]+$
                       predictors:
-                        description: 'Regression: Columns that explain it, besides an intercept.'
+                        description: 'Regression: Columns that explain it, besides an intercept. Required without scriptTerms.'
                         type: array
-                        minItems: 1
                         maxItems: 128
                         items:
                           description: 'Regression: A column that explains the outcome.'
@@ -527,12 +559,16 @@ spec:
                               minItems: 2
                               maxItems: 64
                               items:
-                                type: string
+                                x-kubernetes-int-or-string: true
                                 minLength: 1
                                 maxLength: 128
                                 pattern: ^[^\x00\t\n\r]+$
                               x-kubernetes-list-type: atomic
                         x-kubernetes-list-type: atomic
+                      scriptTerms:
+                        description: 'Regression: Whether the script adds columns such as splines and interactions, with the argument terms of
+                          fit_regression. Their names leave the site unmasked. Default: false.'
+                        type: boolean
                       exposure:
                         description: 'Regression: For Poisson: the column with each row''s time at risk, such as person-years. Its logarithm is
                           the offset. Default: none. Allowed: a column name on one line.'
@@ -540,6 +576,27 @@ spec:
                         minLength: 1
                         maxLength: 128
                         pattern: ^[^\x00\t\n\r]+$
+                      offset:
+                        description: 'Regression: A column that is added to the linear predictor, with the coefficient 1. Default: none. Allowed:
+                          a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      weights:
+                        description: 'Regression: The column with each row''s weight, such as an inverse probability of treatment. Default: none.
+                          Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      standardErrors:
+                        description: 'Regression: Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals.
+                          Default: Robust with weights, else Model.'
+                        type: string
+                        enum:
+                        - Model
+                        - Robust
                       siteEffects:
                         description: 'Regression: Whether each site gets a fixed effect. The server then learns each site''s number of rows and
                           column totals, even with secure aggregation.'
@@ -563,6 +620,21 @@ spec:
                         format: int64
                         minimum: 3
                         maximum: 1000000
+                    x-kubernetes-validations:
+                    - rule: '!has(self.family) || has(self.predictors) && size(self.predictors) > 0 || self.?scriptTerms.orValue(false)'
+                      message: 'predictors: must have at least one entry unless scriptTerms is true'
+                    - rule: '!has(self.family) || (self.family == ''Cox'') == has(self.time)'
+                      message: 'time: must be set if, and only if, the family is Cox'
+                    - rule: '!has(self.family) || !has(self.time) || !(self.time in [self.?outcome.orValue(''''), self.?weights.orValue(''''),
+                        self.?offset.orValue('''')]) && (!has(self.predictors) || self.predictors.all(p, p.name != self.time))'
+                      message: 'time: must be a column that the model does not use otherwise'
+                    - rule: '!has(self.family) || !self.?siteEffects.orValue(false) || !(self.family == ''Cox'')'
+                      message: 'siteEffects: must be false with the family Cox, which is stratified by site'
+                    - rule: '!has(self.family) || !self.?siteEffects.orValue(false) || self.?thresholds.orValue('''') != ''Pooled'''
+                      message: 'siteEffects: must be false with thresholds: Pooled, which allows no results by site'
+                    - rule: '!has(self.family) || !has(self.outcomeCategories) || size(self.outcomeCategories) < 2 || [string(self.outcomeCategories[0])]
+                        != [string(self.outcomeCategories[1])]'
+                      message: 'outcomeCategories: must be two different values'
                   file:
                     description: 'Custom, CustomAggregator: Python file of the workflow, among the files of the trainer. Allowed: a relative path
                       of letters, digits, ''_'', ''-'', ''.'' and ''/'', without ''..''.'
@@ -576,8 +648,12 @@ spec:
                     maxProperties: 64
                     x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-validations:
-                - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation', 'PeerCrossSiteEvaluation']
+                - rule: '!has(self.rounds) || self.rounds > 0 || self.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'']'
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
+                - rule: (has(self.rounds)) || !(self.type in ['FedAvg', 'FedBuff', 'CrossSiteEvaluation', 'PeerCrossSiteEvaluation', 'Cyclic',
+                    'PeerCyclic', 'Swarm', 'Gossip', 'Split', 'FedProx', 'FedOpt', 'FedAvgM', 'SCAFFOLD', 'FedNova', 'FedDyn', 'Ditto', 'Median',
+                    'TrimmedMean', 'Krum', 'RFA', 'CenteredClipping', 'NormClipping', 'Alone', 'Statistics', 'BoostedTrees', 'Custom', 'CustomAggregator'])
+                  message: 'rounds: must be set unless type is Regression'
                 - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
                   message: 'options: must be set if type is Statistics or Regression'
                 - rule: '!(has(self.file)) || self.type in [''Custom'', ''CustomAggregator'']'
@@ -663,14 +739,16 @@ spec:
                   message: 'options.radius: must not be set unless type is CenteredClipping or NormClipping'
                 - rule: '!(has(self.options) && has(self.options.crossSite)) || self.type in [''Alone'']'
                   message: 'options.crossSite: must not be set unless type is Alone'
+                - rule: '!(has(self.options) && has(self.options.thresholds)) || self.type in [''Statistics'', ''Regression'']'
+                  message: 'options.thresholds: must not be set unless type is Statistics or Regression'
                 - rule: '!(has(self.options) && has(self.options.features)) || self.type in [''Statistics'']'
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])
                   message: 'options.features: must be set if type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'', ''BoostedTrees'']'
                   message: 'options.bins: must not be set unless type is Statistics or BoostedTrees'
-                - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'']'
-                  message: 'options.minCount: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'', ''Regression'']'
+                  message: 'options.minCount: must not be set unless type is Statistics or Regression'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.groupBy)) || self.type in [''Statistics'']'
@@ -699,12 +777,22 @@ spec:
                   message: 'options.outcome: must not be set unless type is Regression'
                 - rule: (has(self.options) && has(self.options.outcome)) || !(self.type in ['Regression'])
                   message: 'options.outcome: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.outcomeCategories)) || self.type in [''Regression'']'
+                  message: 'options.outcomeCategories: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.time)) || self.type in [''Regression'']'
+                  message: 'options.time: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.predictors)) || self.type in [''Regression'']'
                   message: 'options.predictors: must not be set unless type is Regression'
-                - rule: (has(self.options) && has(self.options.predictors)) || !(self.type in ['Regression'])
-                  message: 'options.predictors: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.scriptTerms)) || self.type in [''Regression'']'
+                  message: 'options.scriptTerms: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.exposure)) || self.type in [''Regression'']'
                   message: 'options.exposure: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.offset)) || self.type in [''Regression'']'
+                  message: 'options.offset: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.weights)) || self.type in [''Regression'']'
+                  message: 'options.weights: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.standardErrors)) || self.type in [''Regression'']'
+                  message: 'options.standardErrors: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.siteEffects)) || self.type in [''Regression'']'
                   message: 'options.siteEffects: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.confidence)) || self.type in [''Regression'']'
@@ -1785,7 +1873,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, Statistics, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None
@@ -2061,9 +2149,9 @@ spec:
             - rule: self.?privacy.?secureAggregation.orValue('') == 'Masks' || !self.?privacy.?colludingSites.hasValue()
               message: 'privacy.colludingSites: must not be set unless secureAggregation is Masks'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.type in [''FedAvg'', ''FedProx'', ''FedAvgM'',
-                ''FedOpt'', ''BoostedTrees'', ''Regression'']'
-              message: 'privacy.secureAggregation: must be None unless the workflow needs only a sum: FedAvg, FedProx, FedAvgM, FedOpt, BoostedTrees,
-                Regression'
+                ''FedOpt'', ''Statistics'', ''BoostedTrees'', ''Regression'']'
+              message: 'privacy.secureAggregation: must be None unless the workflow needs only a sum: FedAvg, FedProx, FedAvgM, FedOpt, Statistics,
+                BoostedTrees, Regression'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || !self.workflow.?options.?drift.orValue(false)'
               message: 'privacy.secureAggregation: must be None with workflow.options.drift, which reads single updates'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || (self.workflow.clientsPerRound == 0 ? size(self.sites.filter(site,
@@ -2081,7 +2169,7 @@ spec:
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.workflow.close != ''Quorum'' || has(self.workflow.quorum)
                 || (self.workflow.clientsPerRound == 0 ? size(self.sites.filter(site, !site.?evaluateOnly.orValue(false))) : self.workflow.clientsPerRound)
                 > self.privacy.?colludingSites.orValue(1) + 2 && (self.workflow.clientsPerRound == 0 ? size(self.sites.filter(site, !site.?evaluateOnly.orValue(false)))
-                : self.workflow.clientsPerRound) > 3'
+                : self.workflow.clientsPerRound) > 3 && self.workflow.type != ''Statistics'''
               message: 'workflow.close: must be Deadline if a secure sum needs all sites of a round'
             - rule: '!(self.?privacy.?secureAggregation.orValue('''') == ''Masks'') || self.?model.?exchange.?params.orValue('''') != ''Int8Diff'''
               message: 'model.exchange.params: must not be Int8Diff with secure aggregation, whose numbers have 32 bits'
@@ -2123,6 +2211,15 @@ spec:
             - rule: self.workflow.type != 'Regression' || !(self.?privacy.?secureAggregation.orValue('') == 'Masks') || self.workflow.?quorum.orValue(size(self.sites))
                 == size(self.sites)
               message: 'workflow.quorum: must be the number of sites for Regression with secure aggregation'
+            - rule: '!(self.workflow.?options.?thresholds.orValue('''') == ''Pooled'') || self.?privacy.?secureAggregation.orValue('''') == ''Masks'''
+              message: 'privacy.secureAggregation: must be Masks with workflow.options.thresholds: Pooled; the server would otherwise read each
+                site''s small cells'
+            - rule: self.workflow.type != 'Statistics' || !(self.?privacy.?secureAggregation.orValue('') == 'Masks') || self.workflow.?options.?thresholds.orValue('')
+                == 'Pooled'
+              message: 'workflow.options.thresholds: must be Pooled for Statistics with secure aggregation'
+            - rule: self.workflow.type != 'Statistics' || !(self.?privacy.?secureAggregation.orValue('') == 'Masks') || self.workflow.?quorum.orValue(size(self.sites))
+                == size(self.sites)
+              message: 'workflow.quorum: must be the number of sites for Statistics with secure aggregation'
             - rule: self.workflow.type != 'Alone' || self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline'
               message: 'workflow: clientsPerRound and close must not be set for Alone'
             - rule: '!self.sites.exists(site, site.?evaluateOnly.orValue(false)) || !(self.workflow.type in [''Swarm'', ''Gossip'', ''PeerCyclic'',
@@ -3129,7 +3226,7 @@ spec:
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(self.spec.suspend && oldSelf.spec.suspend || (has(oldSelf.status)
             && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type ==
             ''Admitted'' && c.reason in [''Suspended'', ''Resuming''])))) || [self.spec.?workflow.?type.orValue(''FedAvg'')] == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')]
-            && [self.spec.?workflow.?rounds] == [oldSelf.spec.?workflow.?rounds] && [self.spec.?workflow.?quorum] == [oldSelf.spec.?workflow.?quorum]
+            && [self.spec.?workflow.?rounds.orValue(1)] == [oldSelf.spec.?workflow.?rounds.orValue(1)] && [self.spec.?workflow.?quorum] == [oldSelf.spec.?workflow.?quorum]
             && [self.spec.?workflow.?clientsPerRound.orValue(0)] == [oldSelf.spec.?workflow.?clientsPerRound.orValue(0)] && [self.spec.?workflow.?close.orValue(''Deadline'')]
             == [oldSelf.spec.?workflow.?close.orValue(''Deadline'')] && [self.spec.?workflow.?roundTimeoutSeconds.orValue(3600)] == [oldSelf.spec.?workflow.?roundTimeoutSeconds.orValue(3600)]
             && [self.spec.?workflow.?maxExamples.orValue(1000000000)] == [oldSelf.spec.?workflow.?maxExamples.orValue(1000000000)] && [self.spec.?workflow.?seed.orValue(0)]
@@ -3166,10 +3263,11 @@ spec:
             in [''RFA''] ? 1000 : 1)] == [oldSelf.spec.?workflow.?options.?iterations.orValue(oldSelf.spec.workflow.type in [''RFA''] ? 1000 :
             1)] && [self.spec.?workflow.?options.?smoothing.orValue(1e-06)] == [oldSelf.spec.?workflow.?options.?smoothing.orValue(1e-06)] &&
             [self.spec.?workflow.?options.?radius.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?radius.orValue(1.0)] && [self.spec.?workflow.?options.?crossSite.orValue(false)]
-            == [oldSelf.spec.?workflow.?options.?crossSite.orValue(false)] && [self.spec.?workflow.?options.?features] == [oldSelf.spec.?workflow.?options.?features]
-            && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type in [''Statistics''] ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type
-            in [''Statistics''] ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)]
-            && [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25,
+            == [oldSelf.spec.?workflow.?options.?crossSite.orValue(false)] && [self.spec.?workflow.?options.?thresholds] == [oldSelf.spec.?workflow.?options.?thresholds]
+            && [self.spec.?workflow.?options.?features] == [oldSelf.spec.?workflow.?options.?features] && [self.spec.?workflow.?options.?bins.orValue(self.spec.workflow.type
+            in [''Statistics''] ? 16 : 256)] == [oldSelf.spec.?workflow.?options.?bins.orValue(oldSelf.spec.workflow.type in [''Statistics'']
+            ? 16 : 256)] && [self.spec.?workflow.?options.?minCount.orValue(10)] == [oldSelf.spec.?workflow.?options.?minCount.orValue(10)] &&
+            [self.spec.?workflow.?options.?quantiles.orValue([0.25, 0.5, 0.75])] == [oldSelf.spec.?workflow.?options.?quantiles.orValue([0.25,
             0.5, 0.75])] && [self.spec.?workflow.?options.?groupBy.?name] == [oldSelf.spec.?workflow.?options.?groupBy.?name] && [self.spec.?workflow.?options.?groupBy.?categories]
             == [oldSelf.spec.?workflow.?options.?groupBy.?categories] && [self.spec.?workflow.?options.?tableOne] == [oldSelf.spec.?workflow.?options.?tableOne]
             && [self.spec.?workflow.?options.?objective.orValue(''Binary'')] == [oldSelf.spec.?workflow.?options.?objective.orValue(''Binary'')]
@@ -3178,8 +3276,12 @@ spec:
             && [self.spec.?workflow.?options.?minChildWeight.orValue(1.0)] == [oldSelf.spec.?workflow.?options.?minChildWeight.orValue(1.0)] &&
             [self.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] == [oldSelf.spec.?workflow.?options.?minSplitLoss.orValue(0.0)] && [self.spec.?workflow.?options.?classWeights.orValue([])]
             == [oldSelf.spec.?workflow.?options.?classWeights.orValue([])] && [self.spec.?workflow.?options.?family] == [oldSelf.spec.?workflow.?options.?family]
-            && [self.spec.?workflow.?options.?outcome] == [oldSelf.spec.?workflow.?options.?outcome] && [self.spec.?workflow.?options.?predictors]
-            == [oldSelf.spec.?workflow.?options.?predictors] && [self.spec.?workflow.?options.?exposure] == [oldSelf.spec.?workflow.?options.?exposure]
+            && [self.spec.?workflow.?options.?outcome] == [oldSelf.spec.?workflow.?options.?outcome] && [self.spec.?workflow.?options.?outcomeCategories]
+            == [oldSelf.spec.?workflow.?options.?outcomeCategories] && [self.spec.?workflow.?options.?time] == [oldSelf.spec.?workflow.?options.?time]
+            && [self.spec.?workflow.?options.?predictors.orValue([])] == [oldSelf.spec.?workflow.?options.?predictors.orValue([])] && [self.spec.?workflow.?options.?scriptTerms]
+            == [oldSelf.spec.?workflow.?options.?scriptTerms] && [self.spec.?workflow.?options.?exposure] == [oldSelf.spec.?workflow.?options.?exposure]
+            && [self.spec.?workflow.?options.?offset] == [oldSelf.spec.?workflow.?options.?offset] && [self.spec.?workflow.?options.?weights]
+            == [oldSelf.spec.?workflow.?options.?weights] && [self.spec.?workflow.?options.?standardErrors] == [oldSelf.spec.?workflow.?options.?standardErrors]
             && [self.spec.?workflow.?options.?siteEffects.orValue(false)] == [oldSelf.spec.?workflow.?options.?siteEffects.orValue(false)] &&
             [self.spec.?workflow.?options.?confidence.orValue(0.95)] == [oldSelf.spec.?workflow.?options.?confidence.orValue(0.95)] && [self.spec.?workflow.?options.?maxIterations.orValue(50)]
             == [oldSelf.spec.?workflow.?options.?maxIterations.orValue(50)] && [self.spec.?workflow.?options.?minCategoryRows.orValue(3)] == [oldSelf.spec.?workflow.?options.?minCategoryRows.orValue(3)]

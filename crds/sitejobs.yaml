@@ -241,8 +241,6 @@ spec:
               workflow:
                 description: Algorithm of the job.
                 type: object
-                required:
-                - rounds
                 properties:
                   type:
                     description: Algorithm of the workflow.
@@ -551,6 +549,14 @@ spec:
                         description: 'Alone: Whether every site also evaluates the models of the other sites. A site''s policy must then allow
                           CrossSiteEvaluation too.'
                         type: boolean
+                      thresholds:
+                        description: 'Statistics, Regression: Which rows minCount applies to. PerSite: those of each site. Pooled: those of all
+                          sites together, so that small sites can take part. The server then reads small pooled cells before it suppresses them.
+                          Pooled needs secure aggregation and each site''s consent in its policy, and gives no results by site. Default: PerSite.'
+                        type: string
+                        enum:
+                        - PerSite
+                        - Pooled
                       features:
                         description: 'Statistics: Columns to summarize. No other leaves a site.'
                         type: array
@@ -582,11 +588,15 @@ spec:
                               minItems: 2
                               maxItems: 64
                               items:
-                                type: string
+                                x-kubernetes-int-or-string: true
                                 minLength: 1
                                 maxLength: 128
                                 pattern: ^[^\x00\t\n\r]+$
                               x-kubernetes-list-type: atomic
+                            median:
+                              description: 'Statistics: Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact
+                                with pooled thresholds, and otherwise estimated from each site''s quantiles. Default: false.'
+                              type: boolean
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -595,7 +605,9 @@ spec:
                         minimum: 2
                         maximum: 256
                       minCount:
-                        description: 'Statistics: Fewest values behind any number that a site sends. It suppresses smaller features and bins.'
+                        description: 'Statistics: Fewest rows behind any published figure. Smaller features, cells and bins are suppressed. Regression:
+                          Fewest rows that any combination of the model''s columns may set apart, checked by leverage. The fit needs about as
+                          many rows for each coefficient. Default: 3.'
                         type: integer
                         format: int64
                         minimum: 3
@@ -631,14 +643,14 @@ spec:
                             minItems: 2
                             maxItems: 16
                             items:
-                              type: string
+                              x-kubernetes-int-or-string: true
                               minLength: 1
                               maxLength: 128
                               pattern: ^[^\x00\t\n\r]+$
                             x-kubernetes-list-type: atomic
                       tableOne:
                         description: 'Statistics: Whether to compute Table 1, the baseline characteristics. Default: if groupBy is set or a feature
-                          has categories.'
+                          has categories or median.'
                         type: boolean
                       objective:
                         description: 'BoostedTrees: Binary: logistic loss, labels 0 and 1. MultiClass: softmax, labels from 0 to classes - 1.
@@ -686,22 +698,42 @@ spec:
                         x-kubernetes-list-type: atomic
                       family:
                         description: 'Regression: Linear: least squares. Logistic: an outcome of 0 or 1, with odds ratios. Poisson: a count, with
-                          rate ratios.'
+                          rate ratios. Cox: the time to an event, stratified by site, with hazard ratios.'
                         type: string
                         enum:
                         - Linear
                         - Logistic
                         - Poisson
+                        - Cox
                       outcome:
-                        description: 'Regression: Name of the column to explain. Allowed: a column name on one line.'
+                        description: 'Regression: Name of the column to explain. For Cox: whether the row''s time ends with the event. Allowed:
+                          a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      outcomeCategories:
+                        description: 'Regression: The two values of a binary outcome, the event last, such as [alive, dead]. Default: the outcome
+                          is a number, yes or no, or true or false.'
+                        type: array
+                        minItems: 2
+                        maxItems: 2
+                        items:
+                          x-kubernetes-int-or-string: true
+                          minLength: 1
+                          maxLength: 128
+                          pattern: ^[^\x00\t\n\r]+$
+                        x-kubernetes-list-type: atomic
+                      time:
+                        description: 'Regression: For Cox: the column with the time until the event or censoring. No time leaves a site. Allowed:
+                          a column name on one line.'
                         type: string
                         minLength: 1
                         maxLength: 128
                         pattern: ^[^\x00\t\n\r]+$
                       predictors:
-                        description: 'Regression: Columns that explain it, besides an intercept.'
+                        description: 'Regression: Columns that explain it, besides an intercept. Required without scriptTerms.'
                         type: array
-                        minItems: 1
                         maxItems: 128
                         items:
                           description: 'Regression: A column that explains the outcome.'
@@ -723,12 +755,16 @@ spec:
                               minItems: 2
                               maxItems: 64
                               items:
-                                type: string
+                                x-kubernetes-int-or-string: true
                                 minLength: 1
                                 maxLength: 128
                                 pattern: ^[^\x00\t\n\r]+$
                               x-kubernetes-list-type: atomic
                         x-kubernetes-list-type: atomic
+                      scriptTerms:
+                        description: 'Regression: Whether the script adds columns such as splines and interactions, with the argument terms of
+                          fit_regression. Their names leave the site unmasked. Default: false.'
+                        type: boolean
                       exposure:
                         description: 'Regression: For Poisson: the column with each row''s time at risk, such as person-years. Its logarithm is
                           the offset. Default: none. Allowed: a column name on one line.'
@@ -736,6 +772,27 @@ spec:
                         minLength: 1
                         maxLength: 128
                         pattern: ^[^\x00\t\n\r]+$
+                      offset:
+                        description: 'Regression: A column that is added to the linear predictor, with the coefficient 1. Default: none. Allowed:
+                          a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      weights:
+                        description: 'Regression: The column with each row''s weight, such as an inverse probability of treatment. Default: none.
+                          Allowed: a column name on one line.'
+                        type: string
+                        minLength: 1
+                        maxLength: 128
+                        pattern: ^[^\x00\t\n\r]+$
+                      standardErrors:
+                        description: 'Regression: Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals.
+                          Default: Robust with weights, else Model.'
+                        type: string
+                        enum:
+                        - Model
+                        - Robust
                       siteEffects:
                         description: 'Regression: Whether each site gets a fixed effect. The server then learns each site''s number of rows and
                           column totals, even with secure aggregation.'
@@ -772,8 +829,12 @@ spec:
                     maxProperties: 64
                     x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-validations:
-                - rule: self.rounds > 0 || self.type in ['CrossSiteEvaluation', 'PeerCrossSiteEvaluation']
+                - rule: '!has(self.rounds) || self.rounds > 0 || self.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'']'
                   message: 'spec.workflow.rounds: must be at least 1 unless type is CrossSiteEvaluation or PeerCrossSiteEvaluation'
+                - rule: (has(self.rounds)) || !(self.type in ['FedAvg', 'FedBuff', 'CrossSiteEvaluation', 'PeerCrossSiteEvaluation', 'Cyclic',
+                    'PeerCyclic', 'Swarm', 'Gossip', 'Split', 'FedProx', 'FedOpt', 'FedAvgM', 'SCAFFOLD', 'FedNova', 'FedDyn', 'Ditto', 'Median',
+                    'TrimmedMean', 'Krum', 'RFA', 'CenteredClipping', 'NormClipping', 'Alone', 'Statistics', 'BoostedTrees', 'Custom', 'CustomAggregator'])
+                  message: 'rounds: must be set unless type is Regression'
                 - rule: (has(self.options)) || !(self.type in ['Statistics', 'Regression'])
                   message: 'options: must be set if type is Statistics or Regression'
                 - rule: '!(has(self.file)) || self.type in [''Custom'', ''CustomAggregator'']'
@@ -859,14 +920,16 @@ spec:
                   message: 'options.radius: must not be set unless type is CenteredClipping or NormClipping'
                 - rule: '!(has(self.options) && has(self.options.crossSite)) || self.type in [''Alone'']'
                   message: 'options.crossSite: must not be set unless type is Alone'
+                - rule: '!(has(self.options) && has(self.options.thresholds)) || self.type in [''Statistics'', ''Regression'']'
+                  message: 'options.thresholds: must not be set unless type is Statistics or Regression'
                 - rule: '!(has(self.options) && has(self.options.features)) || self.type in [''Statistics'']'
                   message: 'options.features: must not be set unless type is Statistics'
                 - rule: (has(self.options) && has(self.options.features)) || !(self.type in ['Statistics'])
                   message: 'options.features: must be set if type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.bins)) || self.type in [''Statistics'', ''BoostedTrees'']'
                   message: 'options.bins: must not be set unless type is Statistics or BoostedTrees'
-                - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'']'
-                  message: 'options.minCount: must not be set unless type is Statistics'
+                - rule: '!(has(self.options) && has(self.options.minCount)) || self.type in [''Statistics'', ''Regression'']'
+                  message: 'options.minCount: must not be set unless type is Statistics or Regression'
                 - rule: '!(has(self.options) && has(self.options.quantiles)) || self.type in [''Statistics'']'
                   message: 'options.quantiles: must not be set unless type is Statistics'
                 - rule: '!(has(self.options) && has(self.options.groupBy)) || self.type in [''Statistics'']'
@@ -895,12 +958,22 @@ spec:
                   message: 'options.outcome: must not be set unless type is Regression'
                 - rule: (has(self.options) && has(self.options.outcome)) || !(self.type in ['Regression'])
                   message: 'options.outcome: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.outcomeCategories)) || self.type in [''Regression'']'
+                  message: 'options.outcomeCategories: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.time)) || self.type in [''Regression'']'
+                  message: 'options.time: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.predictors)) || self.type in [''Regression'']'
                   message: 'options.predictors: must not be set unless type is Regression'
-                - rule: (has(self.options) && has(self.options.predictors)) || !(self.type in ['Regression'])
-                  message: 'options.predictors: must be set if type is Regression'
+                - rule: '!(has(self.options) && has(self.options.scriptTerms)) || self.type in [''Regression'']'
+                  message: 'options.scriptTerms: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.exposure)) || self.type in [''Regression'']'
                   message: 'options.exposure: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.offset)) || self.type in [''Regression'']'
+                  message: 'options.offset: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.weights)) || self.type in [''Regression'']'
+                  message: 'options.weights: must not be set unless type is Regression'
+                - rule: '!(has(self.options) && has(self.options.standardErrors)) || self.type in [''Regression'']'
+                  message: 'options.standardErrors: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.siteEffects)) || self.type in [''Regression'']'
                   message: 'options.siteEffects: must not be set unless type is Regression'
                 - rule: '!(has(self.options) && has(self.options.confidence)) || self.type in [''Regression'']'
@@ -1051,7 +1124,7 @@ spec:
                     - Withhold
                   secureAggregation:
                     description: 'Masks: sites mask their updates, so that the server learns only their weighted mean. For FedAvg, FedProx, FedAvgM,
-                      FedOpt, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
+                      FedOpt, Statistics, BoostedTrees, Regression, with 3 to 32 sites a round. Updates are differences.'
                     type: string
                     enum:
                     - None

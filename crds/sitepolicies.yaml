@@ -168,6 +168,20 @@ spec:
                         enum:
                         - Allow
                         - Forbid
+                      minCount:
+                        description: 'Lowest workflow.options.minCount of a Statistics or Regression job: the fewest rows behind a figure. With
+                          pooled thresholds, these are rows of all sites together. Default: the job decides.'
+                        type: integer
+                        format: int64
+                        minimum: 3
+                        maximum: 1000000
+                      pooledThresholds:
+                        description: 'Whether a job may set workflow.options.thresholds: Pooled. The site then suppresses nothing, and the server
+                          reads small cells of the sum over all sites, which can describe one person, before it suppresses them. Default: Forbid.'
+                        type: string
+                        enum:
+                        - Allow
+                        - Forbid
                       minSites:
                         description: Fewest sites whose updates must be combined before another site receives the result. Jobs with a lower quorum,
                           and workflows that can hand on one site's model, are refused.
@@ -321,6 +335,20 @@ spec:
                         description: 'Whether the client may send and receive models as lossless deltas. Their lengths tell an observer of the
                           network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier do not run. Default:
                           Allow.'
+                        type: string
+                        enum:
+                        - Allow
+                        - Forbid
+                      minCount:
+                        description: 'Lowest workflow.options.minCount of a Statistics or Regression job: the fewest rows behind a figure. With
+                          pooled thresholds, these are rows of all sites together. Default: the job decides.'
+                        type: integer
+                        format: int64
+                        minimum: 3
+                        maximum: 1000000
+                      pooledThresholds:
+                        description: 'Whether a job may set workflow.options.thresholds: Pooled. The site then suppresses nothing, and the server
+                          reads small cells of the sum over all sites, which can describe one person, before it suppresses them. Default: Forbid.'
                         type: string
                         enum:
                         - Allow

@@ -34,7 +34,7 @@ policy:
   suspend: false
   # Limits that hold for every job, whichever rule matches: resources, rounds, what a job may choose
   # (priority class, queue, tolerations), and what leaves the site (exchange: minSites, metrics, peerEncryption,
-  # secureAggregation, lastWords, scriptLog, losslessDeltas).
+  # secureAggregation, lastWords, scriptLog, losslessDeltas, minCount, pooledThresholds).
   limits: {}
   # Deprecated: use `limits`. If both set a field, the stricter value applies.
   floor: {}

@@ -232,7 +232,8 @@ _PRIVACY: Final = (
     ),
     Rule(
         f"!({_MASKS}) || self.workflow.close != 'Quorum' || has(self.workflow.quorum)"
-        f" || {_ASKED} > self.privacy.?colludingSites.orValue(1) + 2 && {_ASKED} > {FEWEST_MASKED}",
+        f" || {_ASKED} > self.privacy.?colludingSites.orValue(1) + 2 && {_ASKED} > {FEWEST_MASKED}"
+        " && self.workflow.type != 'Statistics'",
         "workflow.close: must be Deadline if a secure sum needs all sites of a round",
     ),
     Rule(
@@ -325,6 +326,7 @@ _PRIVACY_CHANGES: Final = (  # as `fedjob.jobfile.changes` refuses them
 )
 
 
+_MASKS_NEED_ALL: Final = f"!({_MASKS}) || self.workflow.?quorum.orValue(size(self.sites)) == size(self.sites)"
 _TREES: Final = "self.workflow.type == 'BoostedTrees'"
 _OBJECTIVE: Final = "self.workflow.?options.?objective.orValue('')"
 _BOOSTED_TREES: Final = tuple(
@@ -355,10 +357,7 @@ _BOOSTED_TREES: Final = tuple(
             " && size(self.model.exchange.?include.orValue([])) == 0)",
             "model: initial and exchange must not be set for BoostedTrees, which exchanges no weights",
         ),
-        (
-            f"!({_MASKS}) || self.workflow.?quorum.orValue(size(self.sites)) == size(self.sites)",
-            "workflow.quorum: must be the number of sites for BoostedTrees with secure aggregation",
-        ),
+        (_MASKS_NEED_ALL, "workflow.quorum: must be the number of sites for BoostedTrees with secure aggregation"),
     )
 )
 _REGRESSION: Final = tuple(
@@ -369,11 +368,53 @@ _REGRESSION: Final = tuple(
             " && !has(self.workflow.stopWhen)",
             "workflow: clientsPerRound, close, maxExamples and stopWhen must not be set for Regression",
         ),
+        (_MASKS_NEED_ALL, "workflow.quorum: must be the number of sites for Regression with secure aggregation"),
+    )
+)
+_COX: Final = "self.family == 'Cox'"
+_REGRESSION_OPTIONS: Final = tuple(
+    Rule(f"!has(self.family) || {expression}", message)
+    for expression, message in (
         (
-            f"!({_MASKS}) || self.workflow.?quorum.orValue(size(self.sites)) == size(self.sites)",
-            "workflow.quorum: must be the number of sites for Regression with secure aggregation",
+            "has(self.predictors) && size(self.predictors) > 0 || self.?scriptTerms.orValue(false)",
+            "predictors: must have at least one entry unless scriptTerms is true",
+        ),
+        (f"({_COX}) == has(self.time)", "time: must be set if, and only if, the family is Cox"),
+        (
+            "!has(self.time) || !(self.time in [self.?outcome.orValue(''), self.?weights.orValue(''),"
+            " self.?offset.orValue('')]) && (!has(self.predictors) || self.predictors.all(p, p.name != self.time))",
+            "time: must be a column that the model does not use otherwise",
+        ),
+        (
+            f"!self.?siteEffects.orValue(false) || !({_COX})",
+            "siteEffects: must be false with the family Cox, which is stratified by site",
+        ),
+        (
+            "!self.?siteEffects.orValue(false) || self.?thresholds.orValue('') != 'Pooled'",
+            "siteEffects: must be false with thresholds: Pooled, which allows no results by site",
+        ),
+        (
+            "!has(self.outcomeCategories) || size(self.outcomeCategories) < 2"
+            " || [string(self.outcomeCategories[0])] != [string(self.outcomeCategories[1])]",
+            "outcomeCategories: must be two different values",
         ),
     )
+)
+_POOLED: Final = "self.workflow.?options.?thresholds.orValue('') == 'Pooled'"
+_THRESHOLDS: Final = (
+    Rule(
+        f"!({_POOLED}) || {_MASKS}",
+        "privacy.secureAggregation: must be Masks with workflow.options.thresholds: Pooled; the server would "
+        "otherwise read each site's small cells",
+    ),
+    Rule(
+        f"self.workflow.type != 'Statistics' || !({_MASKS}) || {_POOLED}",
+        "workflow.options.thresholds: must be Pooled for Statistics with secure aggregation",
+    ),
+    Rule(
+        f"self.workflow.type != 'Statistics' || {_MASKS_NEED_ALL}",
+        "workflow.quorum: must be the number of sites for Statistics with secure aggregation",
+    ),
 )
 _ALONE: Final = Rule(
     "self.workflow.type != 'Alone' || self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline'",
@@ -520,9 +561,11 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         *_PRIVACY,
         *_BOOSTED_TREES,
         *_REGRESSION,
+        *_THRESHOLDS,
         _ALONE,
         *_EVALUATORS,
     ),
+    "spec.workflow.options": _REGRESSION_OPTIONS,
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),
     **_below("spec", _TRAINER),

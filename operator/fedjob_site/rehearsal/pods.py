@@ -25,7 +25,7 @@ from ..home import NAMESPACE
 from ..launcher.machine import RELAY_SOCKET, TERMINATION_FILE
 from ..launcher.pod_spec import MEMORY, PodSpec, read_pod_spec
 
-_PERMISSIVE: Final = {"limits": {"exchange": {"lastWords": "Full"}}}
+_PERMISSIVE: Final = {"limits": {"exchange": {"lastWords": "Full", "pooledThresholds": "Allow"}}}
 _HUB_SCHEDULING: Final = ("initContainers", "nodeSelector")
 _PROBES: Final = ("startupProbe", "readinessProbe", "livenessProbe")
 

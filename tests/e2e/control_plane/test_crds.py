@@ -175,6 +175,9 @@ EVALUATOR = {"name": "x", "evaluateOnly": True}
 VALIDATED = {**WITHHOLDING, "privacy": {}, "sites": [{"name": "a"}, {"name": "b"}, EVALUATOR]}
 LINEAR = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}
 REGRESSION = {**MASKED, "workflow": {"type": "Regression", "rounds": 1, "options": LINEAR}}
+COX = {**MASKED, "workflow": {"type": "Regression", "options": {**LINEAR, "family": "Cox", "time": "days"}}}
+POOLED = {"thresholds": "Pooled"}
+TABLE = {**MASKED, "workflow": {"type": "Statistics", "rounds": 1, "options": {"features": [{"name": "x"}], **POOLED}}}
 JOB_RULES += [
     ("spec", changed(spec, path, value), why) for spec, path, value, why in (
         (WITHHOLDING, "privacy/colludingSites", 1, "colludingSites: must not be set unless"),
@@ -205,6 +208,17 @@ JOB_RULES += [
         (WITHHOLDING, "workflow", {"type": "Alone", "rounds": 1, "clientsPerRound": 1}, "must not be set for Alone"),
         (REGRESSION, "workflow/maxExamples", 5, "stopWhen must not be set for Regression"),
         (REGRESSION, "workflow/quorum", 4, "must be the number of sites for Regression"),
+        (REGRESSION, "workflow/options/predictors", [], "predictors: must have at least one entry"),
+        (REGRESSION, "workflow/options/family", "Cox", "time: must be set if"),
+        (REGRESSION, "workflow/options", {**LINEAR, **POOLED, "siteEffects": True}, "allows no results by site"),
+        (COX, "workflow/options/time", "x", "time: must be a column that"),
+        (COX, "workflow/options/siteEffects", True, "stratified by site"),
+        (COX, "workflow/options/outcomeCategories", [1, "1"], "must be two different values"),
+        (TABLE, "privacy", None, "secureAggregation: must be Masks"),
+        (TABLE, "workflow/options/thresholds", None, "thresholds: must be Pooled"),
+        (TABLE, "workflow/quorum", 4, "must be the number of sites for Statistics"),
+        (TABLE, "workflow/close", "Quorum", "if a secure sum needs all"),
+        (TABLE, "workflow/rounds", None, "rounds: must be set unless type is Regression"),
         (VALIDATED, "sites", [EVALUATOR], "must be false for at least one site"),
         (VALIDATED, "sites/2/required", True, "must not be set with evaluateOnly"),
         (VALIDATED, "workflow/type", "Swarm", "holds no global weights"),
@@ -268,6 +282,7 @@ def test_each_workflow_refuses_exactly_the_options_of_others(admin: Kube, namesp
         said += words + refusal(
             admin, namespace, changed(sample(kind.name), "spec/workflow", {"type": name, "rounds": 0, "seed": -1})
         )
+    said += refusal(admin, namespace, changed(sample(kind.name), "spec/workflow/rounds", None))
     assert [rule.message for rule in workflow_rules(merged) if rule.message not in said] == []
 
 
@@ -416,6 +431,18 @@ def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status
         remake(admin, namespace, {**bare, "spec": explicit})
         remake(admin, namespace, bare)
         admin.patch(FEDERATED_JOB, namespace, kind.lower(), {"spec": {"server": {"storage": {"size": "100Gi"}}}})
+
+
+def test_a_regression_needs_neither_rounds_nor_quotes_around_integers(admin: Kube, namespace: str) -> None:
+    codes = "workflow/options/outcomeCategories"
+    document = in_state(admin, namespace, "cox", changed(COX, codes, [-1, 1]))
+    stored = admin.get(FEDERATED_JOB, namespace, "cox")["spec"]
+    assert stored["workflow"]["options"] == document["spec"]["workflow"]["options"], "no default of Statistics"
+    assert validate({**document, "spec": stored}) == validate(changed(document, f"spec/{codes}", ["-1", "1"]))
+    remake(admin, namespace, changed(document, "spec/workflow/rounds", 1))
+    for respelled in ([False, True], [250.1, 2]):  # by kubectl, from no and yes or from 250.10
+        why = refusal(admin, namespace, changed(document, f"spec/{codes}", respelled))
+        assert "outcomeCategories[0] in body must be of type integer,string" in why
 
 
 def test_the_default_of_an_option_is_that_of_its_workflow(admin: Kube, namespace: str) -> None:

@@ -140,6 +140,19 @@ def test_a_range_takes_only_plain_numbers_within_it(text):
     assert not scope.allows(variation, text)
 
 
+@pytest.mark.parametrize(("option", "values"), [("minCount", [10, 3]), ("thresholds", ["PerSite", "Pooled"])])
+def test_a_study_cannot_vary_a_threshold(option, values):
+    def describe_fit(value):
+        options = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}], option: value}
+        vary = [{"field": f"workflow.options.{option}", "values": list(map(str, values))}]
+        fields = {"workflow": {"type": "Regression", "options": options}, "privacy": {"secureAggregation": "Masks"}}
+        return SiteJobSpec.model_validate(describe(declared={"vary": vary}, **fields))
+
+    approved, weaker = map(describe_fit, values)
+    assert scope.covers(approved, approved)
+    assert not scope.covers(approved, weaker)
+
+
 def test_each_version_of_each_job_takes_one_place():
     site = Site(describe())
     for fold, uid in [("0", "1"), ("0", "1"), ("1", "1"), ("1", "2")]:

@@ -49,6 +49,7 @@ from fedjob.api.v1alpha1.privacy import (
     broken_mask_rules,
     broken_noise_rules,
     broken_privacy_rules,
+    broken_threshold_rules,
     least_updates,
 )
 from fedjob.api.v1alpha1.study import Study
@@ -916,6 +917,7 @@ class JobSpec(Part):
         """Yield the broken rules of withheld metrics, encryption, secure aggregation and differential privacy."""
         examples = {at: site.examples for at, site in enumerate(self.sites) if not site.evaluate_only}
         yield from broken_privacy_rules(self.privacy, self.workflow, keeps_best=self.model.best is not None)
+        yield from broken_threshold_rules(self.privacy, self.workflow)
         yield from broken_mask_rules(self.privacy, self.workflow, len(self.training_sites), self.model.exchange.params)
         yield from broken_noise_rules(self.privacy, self.workflow, examples, has_initial=self.model.initial is not None)
 

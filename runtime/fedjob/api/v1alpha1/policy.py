@@ -118,6 +118,19 @@ class ExchangeLimits(Part):
         "of the network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier "
         "do not run. Default: Allow.",
     )
+    min_count: int | None = Field(
+        default=None,
+        ge=3,
+        le=1_000_000,
+        description="Lowest workflow.options.minCount of a Statistics or Regression job: the fewest rows behind a "
+        "figure. With pooled thresholds, these are rows of all sites together. Default: the job decides.",
+    )
+    pooled_thresholds: Literal["Allow", "Forbid"] | None = Field(
+        default=None,
+        description="Whether a job may set workflow.options.thresholds: Pooled. The site then suppresses nothing, and "
+        "the server reads small cells of the sum over all sites, which can describe one person, before it suppresses "
+        "them. Default: Forbid.",
+    )
     min_sites: int = Field(
         default=1,
         ge=1,

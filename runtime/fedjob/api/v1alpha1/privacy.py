@@ -185,6 +185,7 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
         return
     sampled, needs = workflow.clients_per_round or sites, collusion(privacy, workflow, sites)
     where = ("workflow", "clientsPerRound") if workflow.clients_per_round else ("sites",)
+    needs_all = sampled == needs.least_sites or workflow.traits.masks_own_sums
     if not workflow.traits.allows_masks:
         why = f"it reads single updates; a sum alone suffices for {', '.join(MASKED)}"
         yield Broken(field, "Masks", f"None for the workflow {workflow.type}: {why}")
@@ -206,11 +207,25 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
     elif workflow.quorum is not None and workflow.quorum < needs.least_sites:
         why = f"the fewest of {sampled} sites whose secure sum withstands {needs.colluding_sites} colluding sites"
         yield Broken(("workflow", "quorum"), workflow.quorum, f"at least {needs.least_sites}, {why}")
-    elif workflow.close == "Quorum" and workflow.quorum is None and sampled == needs.least_sites:
+    elif workflow.close == "Quorum" and workflow.quorum is None and needs_all:
         yield Broken(("workflow", "close"), "Quorum", f"Deadline: a secure sum needs all {sampled} sites")
     if params == "Int8Diff":
         why = "masked numbers have 32 bits"
         yield Broken(("model", "exchange", "params"), params, f"Diff with secure aggregation: {why}")
+
+
+def broken_threshold_rules(privacy: Privacy, workflow: Workflow) -> Iterator[Broken]:
+    """Yield the broken rules between masks and the rows that a threshold applies to; paths start at the job's spec."""
+    threshold = workflow.find_threshold()
+    if threshold is None:
+        return
+    if threshold.is_pooled and not privacy.masks:
+        why = "the server would otherwise read each site's small cells"
+        allowed = f"Masks with workflow.options.thresholds: Pooled; {why}"
+        yield Broken(("privacy", "secureAggregation"), privacy.secure_aggregation, allowed)
+    if privacy.masks and not threshold.is_pooled and (why := workflow.why_masks_need_pooling()):
+        allowed = f"Pooled for {workflow.type} with secure aggregation: {why}"
+        yield Broken(("workflow", "options", "thresholds"), "PerSite", allowed)
 
 
 def broken_noise_rules(

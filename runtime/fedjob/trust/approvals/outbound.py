@@ -88,6 +88,7 @@ def _describe_training(spec: SiteJobSpec, policy: PolicySpec | None, fewest: int
     return {
         "Results": disclosure.results,
         "Reveals": disclosure.reveals,
+        "Small groups": _describe_threshold(spec),
         "Server": _describe_server(spec, policy),
         "Other sites": _describe_other_sites(spec, fewest),
         "Validation": f"the trained model also goes to {evaluators} for external validation" if spec.evaluators else "",
@@ -95,6 +96,23 @@ def _describe_training(spec: SiteJobSpec, policy: PolicySpec | None, fewest: int
         "Clipping": _describe_clipping(spec),
         "Initial model": _describe_initial_model(spec),
     }
+
+
+def _describe_threshold(spec: SiteJobSpec) -> str:
+    threshold = spec.workflow.find_threshold()
+    if threshold is None:
+        return ""
+    small = f"fewer than {threshold.min_count:,} records"
+    if not threshold.is_pooled:
+        return (
+            f"checked at this site: before it sends anything, it looks for results that would single out {small} of "
+            "its own, and withholds them or declines the job"
+        )
+    return (
+        "checked only at the hub: this site suppresses nothing. The server, and so the hub's administrators, can read "
+        f"the totals of all {len(set(spec.sites))} sites for even the smallest group, which can describe one patient. "
+        f"Before it publishes, the server withholds results that would single out {small} of all sites together"
+    )
 
 
 def _find_side_channels(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[bool | None, bool | None, bool | None]:

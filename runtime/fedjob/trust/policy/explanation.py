@@ -65,12 +65,17 @@ def of_limits(policy: PolicySpec, decision: Decision, spec: SiteJobSpec) -> Iter
 def _why_not_applied(field: str, spec: SiteJobSpec) -> str:
     if field.endswith((".peerEncryption", "peers.keys")) and not has_keys(spec.workflow, spec.privacy):
         return "the sites of this job send each other no messages; the server reads what they send"
+    if field.endswith((".minCount", ".pooledThresholds")) and spec.workflow.find_threshold() is None:
+        return f"the workflow {spec.workflow.type} has no such threshold"
     return ""
 
 
 def _not_covered(field: str, spec: SiteJobSpec) -> Iterator[str]:
     if field.endswith(".minSites") and not has_keys(spec.workflow, spec.privacy):
         yield "it limits what other sites receive; without secure aggregation, the server reads what each site sends"
+    threshold = spec.workflow.find_threshold()
+    if field.endswith(".minCount") and threshold and threshold.is_pooled:
+        yield "the server applies it to the rows of all sites together; this site suppresses nothing"
 
 
 def _of_the_log(subject: str, stricter: list[str]) -> Finding:

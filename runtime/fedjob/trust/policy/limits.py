@@ -31,6 +31,7 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
         yield from _amounts(limits.pod.max_per_job, trainer, name)
         yield from _exchange(limits.exchange, assignment, name)
         yield from _privacy(limits.exchange, assignment, name)
+    yield from _check_threshold(policy, assignment)
     yield from _unpinned(policy, assignment)
     if assignment.privacy.differential is not None and pods.state_claim is None:
         yield Objection(
@@ -100,6 +101,29 @@ def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterat
     why = "evaluators: the job asks only for an evaluation" if assignment.evaluate_only else needs_metrics(workflow)
     if most.metrics == "Withhold" and why:
         yield by_limit(f"{name}.exchange.metrics", f"{why.removeprefix('spec.')}, but this site sends no metrics")
+
+
+def _check_threshold(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+    threshold = assignment.workflow.find_threshold()
+    if threshold is None:
+        return
+    for name, limits in sections(policy).items():
+        least = limits.exchange.min_count
+        if least is not None and threshold.min_count < least:
+            what = f"workflow.options.minCount: {threshold.min_count} is too low, set it to {least} or more"
+            yield by_limit(f"{name}.exchange.minCount", what)
+    if threshold.is_pooled:
+        for name in _find_bans_on_pooling(policy):
+            what = "workflow.options.thresholds: Pooled needs this site's consent, ask its administrator to set Allow"
+            yield by_limit(f"{name}.exchange.pooledThresholds", what)
+
+
+def _find_bans_on_pooling(policy: PolicySpec) -> list[str]:
+    """Return the sections that forbid pooled thresholds. The default counts only if no section has a value."""
+    values = {name: limits.exchange.pooled_thresholds for name, limits in sections(policy).items()}
+    if not any(values.values()):
+        return ["limits"]
+    return [name for name, value in values.items() if value == "Forbid"]
 
 
 def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:

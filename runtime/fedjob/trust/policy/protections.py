@@ -6,7 +6,12 @@ from collections.abc import Iterator
 
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.fields import Broken
-from fedjob.api.v1alpha1.privacy import broken_mask_rules, broken_noise_rules, broken_privacy_rules
+from fedjob.api.v1alpha1.privacy import (
+    broken_mask_rules,
+    broken_noise_rules,
+    broken_privacy_rules,
+    broken_threshold_rules,
+)
 from fedjob.privacy.differential_privacy.settings import noise_of, shortfall
 from fedjob.trust.policy.verdict import Objection
 
@@ -26,6 +31,7 @@ def _broken(spec: SiteJobSpec) -> Iterator[Broken]:
         yield Broken(("evaluators",), spec.evaluators, f"none in the workflow {workflow.type}")
     if spec.evaluators and set(spec.evaluators) & set(spec.sites):
         yield Broken(("evaluators",), spec.evaluators, "no site that also trains")
+    yield from broken_threshold_rules(privacy, workflow)
     if not privacy.masks and privacy.differential is None:
         return
     yield from broken_privacy_rules(privacy, workflow, keeps_best=False)

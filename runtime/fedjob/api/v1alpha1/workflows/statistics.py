@@ -162,6 +162,10 @@ class Statistics(Workflow):
         """See `Workflow.find_threshold`."""
         return Threshold(self.options.min_count, self.options.is_pooled)
 
+    def why_masks_need_pooling(self) -> str:
+        """See `Workflow.why_masks_need_pooling`."""
+        return "a masked sum cannot show which cells a site has suppressed"
+
     def describe_disclosure(self) -> Disclosure:
         """See `Workflow.describe_disclosure`."""
         named = (*self.options.features, self.options.group_by)
