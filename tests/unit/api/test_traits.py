@@ -21,7 +21,7 @@ HOLDS_FOR = {
     "sites_exchange_messages": "Swarm Gossip PeerCyclic Split PeerCrossSiteEvaluation Custom",
     "needs_metrics": "CrossSiteEvaluation PeerCrossSiteEvaluation Statistics",
     "needs_only_sum": "FedAvg FedProx FedAvgM FedOpt",
-    "allows_masks": "FedAvg FedProx FedAvgM FedOpt BoostedTrees",
+    "allows_masks": "FedAvg FedProx FedAvgM FedOpt Statistics BoostedTrees",
     "allows_noise": "FedAvg FedProx FedAvgM FedOpt FedBuff FedDyn Ditto Cyclic Median TrimmedMean Krum RFA "
     "CenteredClipping NormClipping Swarm Gossip PeerCyclic",
     "server_replaces_model": "FedAvg FedProx Ditto Cyclic CrossSiteEvaluation Median TrimmedMean",
@@ -40,7 +40,7 @@ HOLDS_FOR = {
     "is_asynchronous": "FedBuff",
     "runs_in_lockstep": "Split",
     "exchanges_activations": "Split",
-    "masks_own_sums": "BoostedTrees",
+    "masks_own_sums": "Statistics BoostedTrees",
     "runs_user_code": "Custom",
 }
 FAILS_FOR = {

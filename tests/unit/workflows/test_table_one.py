@@ -33,7 +33,7 @@ def draw(seed, rows):
     random = np.random.default_rng(seed)
     arm = random.integers(3, size=rows)
     smoking = pd.Categorical.from_codes(random.choice([-1, 0, 1, 2], rows, p=[0.1, 0.4, 0.3, 0.2]), SMOKING)
-    age = np.where(random.random(rows) < 0.05, np.nan, random.normal(50 + 2 * arm + seed, 9))
+    age = np.where(random.random(rows) < 0.1, np.nan, random.normal(50 + 2 * arm + seed, 9))
     male = random.random(rows) < 0.4 + 0.1 * arm
     return pd.DataFrame({"age": age, "smoking": smoking, "male": male, "arm": np.take(ARMS["categories"], arm)})
 
@@ -182,7 +182,8 @@ def test_absent_columns_rows_without_a_group_and_small_sites_are_reported():
     assert numbers["Overall: n"]["smoking, missing (%)"] == 400 + ungrouped.smoking[2:].isna().sum()
     messages = [each.message for each in result.warnings]
     assert "Table 1 is without c: too few rows with a value of 'arm'" in messages
-    assert "Rows without a value of 'arm' are left out: 2 at b" in messages
+    assert "Rows without a value of 'arm' are left out: a few at b" in messages
+    assert sum("has no values" in message for message in messages) == 1
 
 
 def test_a_category_that_a_site_has_read_as_missing_causes_a_warning():
@@ -336,3 +337,24 @@ def test_a_spreadsheet_gets_no_formula_for_an_infinite_number():
     table = Table("t", {"x": [-np.inf, np.inf, np.nan]})
     _, *rows = csv.reader(io.StringIO(write_csv([replace(table, rows=("a", "b", "c"))])))
     assert rows == [["a", "'-inf"], ["b", "inf"], ["c", ""]]
+
+
+def test_a_sites_quartiles_are_exact_and_the_pooled_ones_are_marked_estimates():
+    numbers, text = read_table(run(job(features=[{"name": "age", "median": True}]), {**SITES, "d": draw(3, 6)}))
+    row = "age, median [Q1, Q3]"
+    found = numbers.loc[row].filter(regex="Q|median")
+    assert found.filter(like="a:").tolist() == SITES["a"].age.quantile([0.25, 0.5, 0.75]).tolist()
+    pooled = pd.concat(SITES.values()).age.quantile([0.25, 0.5, 0.75])
+    assert found.filter(like="Overall").tolist() == pytest.approx(pooled.tolist(), abs=0.3)
+    assert (text.Overall[row][0], text.Overall[row][-1], text.d[row]) == ("≈", "*", "suppressed")
+    assert numbers.loc[row, ["Overall: partial", "a: partial"]].tolist() == [1, 0]
+
+
+@pytest.mark.parametrize("is_group", [False, True])
+def test_a_reversed_category_is_named_in_both_rounds(is_group):
+    died = {"name": "died", "categories": ["0", "1"]}
+    sites = {name: rows.assign(died=(rows.index % 6 == 0) ^ (name == "b")) for name, rows in SITES.items()}
+    workflow = job(2, groupBy=died) if is_group else job(2, features=[died])
+    for record in run(workflow, sites).history:
+        [found] = record.details.comparison.differences
+        assert (found.column, found.kind, found.sites) == ("died", "Reversed", ("b",))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from ...api.v1alpha1.workflows.statistics import StatisticsOptions
-from ...telemetry.records import Comparison, FeatureStatistics
+from ...telemetry.records import Comparison, Difference, FeatureStatistics
+from ...workflows import site_differences
 from ...workflows.peers import ServerPeers
 from ...workflows.profiles import Profile, with_histogram
 from .. import comparison
@@ -29,13 +30,23 @@ def compare_sites(
     for feature in features:
         columns[feature.name] = _profile_numbers(feature, s, binned, options.min_count)
     fingerprints = {}
-    for site in s.moments:
-        table = s.read_facts(site, options.min_count).table
+    tables = {site: s.read_facts(site, options.min_count).table for site in s.moments}
+    for site, table in tables.items():
         for name, profile in _profile_categories(table, options).items():
             columns[name][site] = profile
         if fingerprint := _take_fingerprint(s, site, options):
             fingerprints[site] = fingerprint
-    return comparison.publish(peers, columns, list(s.moments), comparison.find_copies(fingerprints))
+    further = [*comparison.find_copies(fingerprints), *_find_empty_columns(tables, options)]
+    return comparison.publish(peers, columns, list(tables), further)
+
+
+def _find_empty_columns(tables: Mapping[str, Answer], options: StatisticsOptions) -> Iterator[Difference]:
+    """Yield the sites that lack a categorical feature, once for all its categories."""
+    for at, feature in enumerate(options.features):
+        if feature.categories:
+            counts = {site: pooling.select(table, at, None).count for site, table in tables.items() if table}
+            profiles = {site: Profile(count, missing=tables[site]["rows"] - count) for site, count in counts.items()}
+            yield from site_differences.compare(feature.name, profiles)
 
 
 def _profile_numbers(feature: FeatureStatistics, s: State, binned: State, min_count: int) -> dict[str, Profile]:
@@ -58,15 +69,14 @@ def _profile_numbers(feature: FeatureStatistics, s: State, binned: State, min_co
 
 def _profile_categories(table: Answer, options: StatisticsOptions) -> dict[str, Profile]:
     """Return the profiles of a site's categorical features and of its groups, by name."""
-    found = {}
+    found: dict[str, Profile] = {}
     for at, feature in enumerate(options.features):
         if not feature.categories:
             continue
         sample = pooling.select(table, at, None)
         counted = map(sample.count_category, range(len(feature.categories)))
         counts = [None if is_bound or sample.is_partial else count for count, is_bound in counted]
-        absent = table.get("rows", 0) - sample.count
-        found |= comparison.profile_categories(feature.name, feature.categories, counts, sample.count, absent)
+        found |= comparison.profile_categories(feature.name, feature.categories, counts, sample.count)
     if group_by := options.group_by:
         sizes = table.get("sizes", [None] * len(options.groups))
         found |= comparison.profile_categories(group_by.name, options.groups, sizes, table.get("rows", 0))

@@ -34,8 +34,8 @@ def is_small(count: int, min_count: int) -> bool:
 
 
 def is_evident(count: int, rows: int, min_count: int) -> bool:
-    """Return whether hiding a count would reveal it, as no other is both large enough and less than the rows."""
-    return count == min_count == rows - 1
+    """Return whether there are so few rows that showing a feature at all would tell how many values it lacks."""
+    return min_count <= count < rows <= min_count + 2  # a variance above 0 needs `min_count` + 1 values
 
 
 def protect_count(parts: Sequence[tuple[int, int]], min_count: int) -> Count:

@@ -111,6 +111,7 @@ def _list_moments(
     if missing.is_evident(counts.sum(), own.cells.sum(), min_count):
         return [None] * len(cells)
     is_hidden_zero = (counts == 0) & [line[0] is None for line in cells[1:]]  # "no values" would reveal it
+    is_evident = np.array([missing.is_evident(line[1], line.sum(), min_count) for line in own.cells])
     summarize = partial(own.summarize, min_count=min_count)
-    *of_groups, _ = suppression.select_moments(summarize, (is_shown & ~is_hidden_zero).tolist())
+    *of_groups, _ = suppression.select_moments(summarize, (is_shown & ~is_hidden_zero & ~is_evident).tolist())
     return [summarize(range(len(counts))), *of_groups]

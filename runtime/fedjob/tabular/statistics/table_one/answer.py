@@ -47,7 +47,8 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
         if feature.categories:
             found = suppression.count_categories(by_group, shown, len(feature.categories), min_count)
         else:
-            found = suppression.compute_moments(by_group, shown, min_count)
+            evident = [is_evident(len(values), rows, min_count) for values, rows in zip(by_group, counts, strict=True)]
+            found = suppression.compute_moments(by_group, (np.array(shown) & ~np.array(evident)).tolist(), min_count)
         entries.append(found if options.groups else found[-1:])
         if feature.median:
             samples = zip([*by_group, np.concatenate(by_group)], found, strict=True)
