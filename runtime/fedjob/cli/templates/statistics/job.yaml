@@ -12,7 +12,7 @@ spec:
         - {name: systolic}
         - {name: bmi}
       bins: 10
-      minCount: 10 # no site reveals a smaller count
+      minCount: 10 # smaller counts are suppressed
   trainer:
     command: [python, describe.py]
     env: [{name: TEMPLATE_DATA, value: synthetic}] # all sites generate their data
