@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from fedjob.base.text.formatting import count_text, metric_text, plural
+from fedjob.base.text.formatting import metric_text, plural
 from fedjob.results.report import statistics
 from fedjob.results.report.estimates import tabulate_estimates
 from fedjob.results.report.summary import Outcome
@@ -66,7 +66,7 @@ def _write_moments(feature: FeatureStatistics) -> tuple[str, str, str]:
     moments = feature.overall
     if moments is None:
         return "unknown", "unknown", "unknown"
-    return count_text(moments.count), metric_text(moments.mean), metric_text(math.sqrt(moments.variance))
+    return coverage.describe_count(moments), metric_text(moments.mean), metric_text(math.sqrt(moments.variance))
 
 
 def _tabulate_published(table: Table) -> ResultTable:

@@ -6,8 +6,8 @@ import math
 from collections.abc import Sequence
 
 from ..base.text.absences import grouped
-from ..base.text.formatting import names_text, plural
-from .records import AucInterval, FeatureStatistics, Missing, RoundRecord
+from ..base.text.formatting import count_text, names_text, plural
+from .records import AucInterval, FeatureStatistics, Missing, Moments, RoundRecord
 
 _TOLERANCE = 0.002
 
@@ -71,6 +71,11 @@ def metric_notes(record: RoundRecord, everyone: Sequence[str], most: int = 3) ->
 def left_out(feature: FeatureStatistics) -> tuple[Missing, ...]:
     """Return the sites that a feature's moments leave out. Earlier releases recorded only `suppressed_at`."""
     return feature.left_out or tuple(Missing(site, "Suppressed", "too few values") for site in feature.suppressed_at)
+
+
+def describe_count(moments: Moments) -> str:
+    """Return the number of values behind a mean: "218", or "≥ 218" if it is a bound."""
+    return f"≥ {count_text(moments.count)}" if moments.count_is_bound else count_text(moments.count)
 
 
 def sites_text(feature: FeatureStatistics) -> str:

@@ -126,11 +126,15 @@ class Cell:
 
 @dataclass(frozen=True)
 class Moments:
-    """Count, mean and sample variance (divided by count - 1) of some values."""
+    """Count, mean and sample variance (divided by count - 1) of some values.
+
+    count_is_bound: whether the count is a lower bound, which hides a small number of missing values.
+    """
 
     count: int
     mean: float
     variance: float
+    count_is_bound: bool = False
 
 
 @dataclass(frozen=True)
@@ -704,6 +708,8 @@ def to_json(record: object) -> dict[str, Any]:
         del found["cause"]
     if found.get("evaluateOnly") is False:  # a report to the hub has little room for each site
         del found["evaluateOnly"]
+    if found.get("countIsBound") is False:
+        del found["countIsBound"]
     return found
 
 

@@ -109,6 +109,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "siteMetrics": {},
             "changedRows": [],
             "ownModels": False,
+            "estimates": None,
         },
         "transfers": [],
         "jobSites": 0,

@@ -9,7 +9,7 @@ from functools import cached_property
 
 from fedjob.api.v1alpha1.traits import Schedule
 from fedjob.api.v1alpha1.workflows import traits_of
-from fedjob.base.text.formatting import count_text, metric_text, names_text, plural, round_text
+from fedjob.base.text.formatting import metric_text, names_text, plural, round_text
 from fedjob.results.report import gain
 from fedjob.results.report import groups as grouping
 from fedjob.results.report.compared_run import ComparedRun
@@ -139,7 +139,7 @@ class Comparison:
                     cells.append(("withheld" if feature else "", ""))
                 else:
                     sites = plural(len(feature.sites), "site") if feature.sites else coverage.sites_text(feature)
-                    of = f"{count_text(feature.overall.count)} values, {sites}"
+                    of = f"{coverage.describe_count(feature.overall)} values, {sites}"
                     cells.append((f"{metric_text(feature.overall.mean)} {feature.unit}".rstrip(), of))
             columns.append(Column(f"mean {name}", tuple(cells)))
         return columns

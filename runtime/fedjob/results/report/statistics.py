@@ -62,7 +62,7 @@ def _by_site(feature: FeatureStatistics, odd: set[str]) -> Chart:
         "x": [each.mean for each in rows.values()],
         "y": [escaped(site) for site in rows],
         "error_x": {"array": [math.sqrt(each.variance) for each in rows.values()], "color": "--soft"},
-        "customdata": [count_text(each.count) for each in rows.values()],
+        "customdata": [coverage.describe_count(each) for each in rows.values()],
         "marker": {"color": "--blue", "size": 9},
         "hovertemplate": "%{y}: mean %{x} of %{customdata} values<extra></extra>",
     }
@@ -89,4 +89,4 @@ def _describe_overall(feature: FeatureStatistics) -> str:
     if (moments := feature.overall) is None:
         return "withheld"
     deviation = metric_text(math.sqrt(moments.variance))
-    return f"{metric_text(moments.mean)} ± {deviation}, of {count_text(moments.count)} values"
+    return f"{metric_text(moments.mean)} ± {deviation}, of {coverage.describe_count(moments)} values"

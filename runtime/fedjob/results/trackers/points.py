@@ -87,7 +87,8 @@ def _moments(moments: Moments | None) -> dict[str, float]:
     if moments is None:
         return {}
     deviation = math.sqrt(moments.variance) if moments.variance >= 0 else math.nan
-    return {"count": _number(moments.count), "mean": moments.mean, "std": deviation}
+    name = "count_at_least" if moments.count_is_bound else "count"
+    return {name: _number(moments.count), "mean": moments.mean, "std": deviation}
 
 
 def _figures(record: RoundRecord) -> Iterator[tuple[str, str, str, float]]:

@@ -117,7 +117,7 @@ def _statistics(features: Sequence[FeatureStatistics], width: int) -> Iterator[T
         return
     columns = [
         Column("of", tuple(map(coverage.sites_text, features))),
-        Column("values", tuple(count_text(f.overall.count) if f.overall else "" for f in features)),
+        Column("values", tuple(coverage.describe_count(f.overall) if f.overall else "" for f in features)),
         Column("missing", tuple(f"≥ {count_text(f.missing_at_least)}" if f.missing_at_least else "" for f in features)),
         Column("mean", tuple(metric_text(f.overall.mean) if f.overall else "withheld" for f in features)),
         Column("std", tuple(metric_text(f.overall.variance**0.5) if f.overall else "" for f in features)),

@@ -7,11 +7,9 @@ rows and on counts that are not small.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ...base.text.formatting import names_text
-from ...telemetry.records import FeatureStatistics, Moments
+from ...telemetry.records import Moments
 
 
 class Count(NamedTuple):
@@ -19,13 +17,6 @@ class Count(NamedTuple):
 
     value: int
     is_bound: bool = False
-
-
-@dataclass(frozen=True)
-class BoundedMoments(Moments):
-    """An exact mean and variance, with a lower bound in place of their count."""
-
-    count_is_bound: bool = True
 
 
 def is_small(count: int, min_count: int) -> bool:
@@ -56,17 +47,4 @@ def add_counts(counts: Collection[Count]) -> Count:
 def describe_moments(row: Sequence[Any], published: Count) -> Moments:
     """Return the record of count, mean and sum of squared deviations."""
     count, mean, squares = row
-    kind = BoundedMoments if published.is_bound else Moments
-    return kind(published.value, mean, squares / (count - 1))
-
-
-def describe_bounds(features: Sequence[FeatureStatistics]) -> str:
-    """Return a warning that names the features whose counts are bounds, or ""."""
-    names = [
-        feature.name
-        for feature in features
-        if any(isinstance(each, BoundedMoments) for each in (feature.overall, *feature.sites.values()))
-    ]
-    if not names:
-        return ""
-    return f"{names_text(names)}: the number of values is a lower bound, to hide that of the few missing ones"
+    return Moments(published.value, mean, squares / (count - 1), published.is_bound)

@@ -200,7 +200,7 @@ def _publish(
     tables: tuple[Table, ...] = (),
 ) -> None:
     """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
-    for note in filter(None, [*coverage.notes(features), missing.describe_bounds(features)]):
+    for note in coverage.notes(features):
         peers.warn("PartialStatistics", note)
     comparison = differences.compare_sites(peers, features, s, binned, o) if len(s.moments) > 1 else None
     peers.describe(Details(statistics=tuple(features), tables=tables, comparison=comparison))

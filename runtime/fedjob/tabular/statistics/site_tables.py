@@ -32,7 +32,7 @@ def _tabulate(features: Sequence[FeatureStatistics], site: str | None) -> Table:
 
 def _list_columns(name: str, moments: Sequence[Moments | None]) -> dict[str, tuple[float, ...]]:
     return {
-        f"{name}: n": tuple(each.count if each else math.nan for each in moments),
+        f"{name}: n": tuple(each.count if each and not each.count_is_bound else math.nan for each in moments),
         f"{name}: mean": tuple(each.mean if each else math.nan for each in moments),
         f"{name}: SD": tuple(math.sqrt(each.variance) if each else math.nan for each in moments),
     }

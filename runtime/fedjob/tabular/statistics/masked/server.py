@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
+from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.statistics import Statistics, StatisticsOptions
 from ....errors import JobFailed
 from ....privacy.secure_aggregation.roster import to_json
@@ -19,13 +20,11 @@ from ....workflows.peers import ServerPeers
 from ... import comparison
 from ...sums.cohort import ALL_SITES, Cohort, Query
 from ...sums.tasks import SUM
-from .. import histograms, missing, summaries
+from .. import histograms, summaries
 from ..state import State
 from ..table_one import layout, markers, pooling, quartiles
 from . import ranks, release, totals
 from .requests import Request
-
-_FEWEST_SITES: Final = 3  # of two, each could subtract its own rows
 
 
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
@@ -38,7 +37,7 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
     cohort.enrol(to_json(Request()))
-    _check_sites(cohort, options)
+    _check_sites(peers, cohort, options)
     copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
     pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
     features = release.describe_features(pooled, options, cohort.sites)
@@ -56,19 +55,21 @@ def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: Statist
     if number == 1 and features:
         features = _add_histograms(cohort, features, pooled, options)
 
-    for note in filter(None, [*notes, *coverage.notes(features), missing.describe_bounds(features)]):
+    for note in filter(None, [*notes, *coverage.notes(features)]):
         peers.warn("PartialStatistics", note)
     compared = comparison.publish_masked(peers, are_copies=copies == len(cohort.sites))
     return Details(statistics=tuple(features), tables=tuple(tables), comparison=compared)
 
 
-def _check_sites(cohort: Cohort, options: StatisticsOptions) -> None:
-    """Fail before any statistic is summed if too few sites have rows."""
+def _check_sites(peers: ServerPeers, cohort: Cohort, options: StatisticsOptions) -> None:
+    """Fail before any statistic is summed if too few sites have rows, and warn if some have none."""
     found = _add_up(cohort, Request("sites"), 1).item()
-    if found < _FEWEST_SITES:
-        rows = f"rows with a value of {options.group_by.name!r}" if options.group_by else "rows"
-        what = f"{found} of {len(cohort.sites)} sites have {rows}"
-        raise JobFailed("QuorumNotMet", f"{what}, but pooled thresholds need {_FEWEST_SITES}; check the sites' data")
+    rows = f"rows with a value of {options.group_by.name!r}" if options.group_by else "rows"
+    what = f"{found} of {len(cohort.sites)} sites have {rows}"
+    if found < FEWEST_MASKED:
+        raise JobFailed("TooFewRows", f"{what}, but pooled thresholds need {FEWEST_MASKED}; check the sites' data")
+    if found < len(cohort.sites):
+        peers.warn("PartialStatistics", f"only {what}; check the sites' data")
 
 
 def _add_quartiles(cohort: Cohort, columns: Sequence[dict[str, Any]], options: StatisticsOptions) -> None:
