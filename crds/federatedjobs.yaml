@@ -401,6 +401,9 @@ spec:
                               description: 'Statistics: Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact
                                 with pooled thresholds, and otherwise estimated from each site''s quantiles. Default: false.'
                               type: boolean
+                          x-kubernetes-validations:
+                          - rule: '!has(self.categories) || !self.?median.orValue(false)'
+                            message: 'median: must not be set with categories'
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'

@@ -60,7 +60,7 @@ _TERMS: Final = {
 
 def explain_terms(texts: Iterable[str]) -> dict[str, str]:
     """Return the meaning of each technical term that occurs in some texts."""
-    words = " ".join(texts).casefold()
+    words = " ".join(texts).casefold().replace("(", " ")
     return {term: meaning for term, meaning in _TERMS.items() if f" {term}" in f" {words}"}
 
 

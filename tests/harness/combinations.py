@@ -34,7 +34,7 @@ The trainers and settings that each workflow accepts. A dash means that fedjob r
 job is validated, and a trainer in `fedjob.patch`. A training loop of your own works in every workflow. The
 settings that a workflow accepts can be combined, with these exceptions:
 
-- Secure aggregation excludes `Int8Diff` and aggregators.
+- Secure aggregation excludes `Int8Diff` and aggregators. `Statistics` needs `thresholds: Pooled` with it.
 - Differential privacy needs `model.initial`, and `privacy.metrics: Send` to keep the best model. Its unit
   `Record` excludes Lightning and Hugging Face.
 
@@ -53,6 +53,8 @@ def job(name, **settings):
         "trainer": {"command": ["python", "train.py"]},
         "sites": [{"name": site} for site in "abcde"],
     }
+    if name == "Statistics" and settings == SETTINGS["Secure aggregation"]:
+        spec["workflow"]["options"] = {**NEEDED[name]["options"], "thresholds": "Pooled"}
     head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}}
     return validate({**head, "spec": spec | settings})
 

@@ -566,6 +566,9 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         *_EVALUATORS,
     ),
     "spec.workflow.options": _REGRESSION_OPTIONS,
+    "spec.workflow.options.features[]": (
+        Rule("!has(self.categories) || !self.?median.orValue(false)", "median: must not be set with categories"),
+    ),
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),
     **_below("spec", _TRAINER),

@@ -106,11 +106,12 @@ def _describe_threshold(spec: SiteJobSpec) -> str:
     if not threshold.is_pooled:
         return (
             f"checked at this site: before it sends anything, it looks for results that would single out {small} of "
-            "its own, and withholds them or declines the job"
+            "its own, and withholds them or declines the job, except as stated above"
         )
     return (
         "checked only at the hub: this site suppresses nothing. The server, and so the hub's administrators, can read "
         f"the totals of all {len(set(spec.sites))} sites for even the smallest group, which can describe one patient. "
+        "So can members of the study's team with access to the server's storage. "
         f"Before it publishes, the server withholds results that would single out {small} of all sites together"
     )
 

@@ -100,7 +100,7 @@ def test_the_policy_has_a_marker_in_every_text_that_can_hold_one() -> None:
         "suspend", "floor", "exchange", "maxRounds", "maxNorm", "lastWords", "minSites", "peerEncryption", "effect",
         "tolerationSeconds", "readOnly", "supplementalGroups", "runAsUser", "runAsGroup", "fsGroup",
         "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv", "studyApproval",
-        "publish", "direct", "accept", "quota",
+        "publish", "direct", "accept", "quota", "minCount", "pooledThresholds",
     }  # fmt: skip
     assert fields - without_text - set(re.findall(r'"(\w+)":', json.dumps(POLICY))) == set()
 
