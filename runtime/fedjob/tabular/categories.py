@@ -29,7 +29,9 @@ def find_positions(values: Sequence[Value], categories: Sequence[str], what: str
     if unlisted := found - matches.keys():
         raise ValueError(f"{what} has values that are not among its categories; {_advise(unlisted, categories)}")
     if any(len(matches[value]) > 1 for value in found):
-        raise ValueError(f"{what} has numbers that match several categories, as 1.1 matches 1.10; pass it as text")
+        raise ValueError(
+            f"{what} has numbers that match several categories, as 1.1 matches 1.10; pass it as text, as with read_table(…, text=[…])"
+        )
     return np.array([matches[value][0] for value in values], np.float64)
 
 

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import combinations
 from typing import Final
 
 from ..base.text.formatting import names_text
 from ..telemetry.records import Comparison, Difference
 from ..workflows import site_differences
-from ..workflows.difference_rules import is_comparable
+from ..workflows.difference_rules import REVERSED, can_hide_reversal, is_comparable
 from ..workflows.peers import ServerPeers
 from ..workflows.profiles import Profile
 
@@ -30,7 +31,7 @@ def profile_categories(
     if len(categories) == 2:
         return {name: profile_indicator(counts[1], total, missing)}
     pairs = zip(categories, counts, strict=True)
-    return {f"{name} = {category}": profile_indicator(count, total, missing) for category, count in pairs}
+    return {_name_indicator(name, category): profile_indicator(count, total, missing) for category, count in pairs}
 
 
 def profile_indicator(ones: int | None, total: int, missing: int = 0) -> Profile:
@@ -39,6 +40,22 @@ def profile_indicator(ones: int | None, total: int, missing: int = 0) -> Profile
         return Profile(total, missing=missing)
     share = ones / total
     return Profile(total, share, math.sqrt(share * (1 - share)), missing, min(share, 1 - share))
+
+
+def find_swaps(name: str, categories: Sequence[str], columns: Columns) -> Iterator[Difference]:
+    """Yield the sites that have swapped two of several categories: among the rows of these two, that is a reversal.
+
+    columns: with the results of `profile_categories`.
+    """
+    counts = {}
+    for category in categories:
+        profiles = columns.get(_name_indicator(name, category), {})
+        counts[category] = {site: round(own.count * own.mean) for site, own in profiles.items() if own.mean > 0}
+    for one, other in combinations(categories, 2):
+        sites = counts[one].keys() & counts[other].keys()
+        pair = {site: profile_indicator(counts[one][site], counts[one][site] + counts[other][site]) for site in sites}
+        differences = site_differences.compare(f"{name}: {one} and {other}", pair)
+        yield from (each for each in differences if each.kind == REVERSED)
 
 
 def find_copies(fingerprints: Mapping[str, Hashable]) -> list[Difference]:
@@ -68,8 +85,11 @@ def add_coverage(comparison: Comparison, columns: Columns, sites: Sequence[str])
     for name, own in compared.items():
         if lacking := [site for site in members if site not in own]:
             gaps.append(f"{name!r} (at {names_text(lacking)})")
-    text = f"Not compared, for lack of figures: {names_text(gaps, _MOST_NAMES)}." if gaps else ""
-    return replace(comparison, columns=tuple(compared), sites=tuple(members), gaps=text)
+    sentences = [f"Not compared, for lack of figures: {names_text(gaps, _MOST_NAMES)}."] if gaps else []
+    if undecided := [repr(name) for name in compared if can_hide_reversal(columns[name])]:
+        listed = names_text(undecided, _MOST_NAMES)
+        sentences.append(f"Reversed codes are not ruled out in {listed}: the sites disagree, and have no majority.")
+    return replace(comparison, columns=tuple(compared), sites=tuple(members), gaps=" ".join(sentences))
 
 
 def publish_masked(peers: ServerPeers, *, are_copies: bool) -> Comparison:
@@ -81,3 +101,7 @@ def publish_masked(peers: ServerPeers, *, are_copies: bool) -> Comparison:
 def _describe_copies(sites: Sequence[str]) -> Difference:
     what = f"{names_text(sites, _MOST_NAMES)} have the same rows, so each row counts {len(sites)} times"
     return Difference("all columns", SAME_ROWS, tuple(sites), f"{what}; give each site its own data")
+
+
+def _name_indicator(name: str, category: str) -> str:
+    return f"{name} = {category}"

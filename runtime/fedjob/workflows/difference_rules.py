@@ -54,6 +54,13 @@ def is_comparable(profile: Profile) -> bool:
     return profile.count >= _FEWEST and not math.isnan(profile.mean)
 
 
+def can_hide_reversal(profiles: Profiles) -> bool:
+    """Return whether sites disagree on which of two codes is the rare one, with no majority to tell which is right."""
+    shares = _measure_higher_code(profiles)
+    minority, majority = _divide_by_rarer_code(shares)
+    return len(minority) == len(majority) and any(min(share, 1 - share) <= _RARE_SHARE for share in shares.values())
+
+
 def is_distinctive(profile: Profile) -> bool:
     """Return whether another site is unlikely to have the same values by chance, as it can with a few yes and no."""
     return profile.deviation > 0 and (profile.count >= _MANY or not _is_binary(profile))

@@ -358,3 +358,28 @@ def test_a_reversed_category_is_named_in_both_rounds(is_group):
     for record in run(workflow, sites).history:
         [found] = record.details.comparison.differences
         assert (found.column, found.kind, found.sites) == ("died", "Reversed", ("b",))
+
+
+def graded(*counts):
+    return {"grade": np.repeat(range(len(counts)), counts)}
+
+
+def compare_grades(categories, **sites):
+    return run(job(features=[{"name": "grade", "categories": list(range(categories))}]), sites).history[0]
+
+
+def test_two_swapped_categories_of_three_are_named():
+    record = compare_grades(3, a=graded(28, 222, 50), b=graded(205, 36, 60), c=graded(30, 230, 42), d=graded(4))
+    [difference] = record.details.comparison.differences
+    assert (difference.column, difference.sites) == ("grade: 0 and 1", ("b",))
+    assert record.sites["d"].examples == 0  # unknown
+
+
+def test_a_reversal_between_two_sites_gets_no_all_clear():
+    assert "not ruled out in 'grade'" in compare_grades(2, a=graded(20, 189), b=graded(185, 24)).details.comparison.gaps
+
+
+def test_equal_counts_at_many_sites_are_no_chance():
+    rows = graded(300, 400, 229)
+    assert not compare_grades(3, a=rows, b=rows).details.comparison.differences
+    assert compare_grades(3, a=rows, b=rows, c=rows).details.comparison.differences[0].kind == "SameRows"

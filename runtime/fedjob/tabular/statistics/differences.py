@@ -19,7 +19,7 @@ from .state import State
 from .table_one import pooling
 from .table_one.answer import Answer
 
-_NO_CHANCE: Final = 1e-9  # far below any plausible coincidence, since features are not independent
+_NO_CHANCE: Final = 1e-6  # far below any plausible coincidence, since features are not independent
 
 
 def compare_sites(
@@ -29,14 +29,14 @@ def compare_sites(
     columns: dict[str, dict[str, Profile]] = defaultdict(dict)
     for feature in features:
         columns[feature.name] = _profile_numbers(feature, s, binned, options.min_count)
-    fingerprints = {}
     tables = {site: s.read_facts(site, options.min_count).table for site in s.moments}
     for site, table in tables.items():
         for name, profile in _profile_categories(table, options).items():
             columns[name][site] = profile
-        if fingerprint := _take_fingerprint(s, site, options):
-            fingerprints[site] = fingerprint
-    further = [*comparison.find_copies(fingerprints), *_find_empty_columns(tables, options)]
+    further = [*_find_copies(s, options), *_find_empty_columns(tables, options)]
+    for each in (*options.features, options.group_by):
+        if each and each.categories:
+            further += comparison.find_swaps(each.name, each.categories, columns)
     return comparison.publish(peers, columns, list(tables), further)
 
 
@@ -83,8 +83,15 @@ def _profile_categories(table: Answer, options: StatisticsOptions) -> dict[str, 
     return found
 
 
-def _take_fingerprint(s: State, site: str, options: StatisticsOptions) -> Hashable:
-    """Return a site's figures, or None if another site could have the same ones by chance."""
+def _find_copies(s: State, options: StatisticsOptions) -> list[Difference]:
+    """Return the groups of sites whose figures are equal beyond chance."""
+    fingerprints = {site: _take_fingerprint(s, site, options) for site in s.moments}
+    groups = comparison.find_copies({site: figures for site, (figures, _) in fingerprints.items()})
+    return [each for each in groups if math.prod(fingerprints[site][1] for site in each.sites[1:]) < _NO_CHANCE]
+
+
+def _take_fingerprint(s: State, site: str, options: StatisticsOptions) -> tuple[Hashable, float]:
+    """Return a site's figures, and roughly the chance that another site of its size has the same ones."""
     facts = s.read_facts(site, options.min_count)
     categorical = [at for at, feature in enumerate(options.features) if feature.categories]
     entries = [tuple(entry) for at in categorical for entry in pooling.select(facts.table, at, None).entries]
@@ -96,7 +103,5 @@ def _take_fingerprint(s: State, site: str, options: StatisticsOptions) -> Hashab
         free = [count for count in counts if count][:-1]  # the last follows from the total
         variances += [count * (1 - count / total) for count in free]
     chance = math.prod(1 / math.sqrt(max(4 * math.pi * variance, 1)) for variance in variances)
-    if chance > _NO_CHANCE and not is_diverse:
-        return None
     moments = [f"{figure:.11e}" for row in s.moments[site] for figure in row]  # later digits depend on the rows' order
-    return facts.examples, *moments, *entries
+    return (facts.examples, *moments, *entries), 0 if is_diverse else chance

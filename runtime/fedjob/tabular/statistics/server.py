@@ -30,7 +30,7 @@ def _find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
     return summaries.problem(task, result) or answer.find_problem(task, result)
 
 
-TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem)) | sum_tasks.TASK_KINDS
+TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem, stands_for_round=True)) | sum_tasks.TASK_KINDS
 _WHY_BYTES = 200  # the history has a reason for each feature and site
 _WITHHELD = {
     summaries.TOO_FEW: "too few values",

@@ -41,6 +41,8 @@ def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: R
         if any(map(is_distinctive, profiles.values())):
             fingerprints[site] = cohort.checksums[site]
     further = comparison.find_copies(fingerprints)
+    for predictor in options.predictors:
+        further += comparison.find_swaps(predictor.name, predictor.categories or (), columns)
     if options.family == "Logistic":
         effects = {site: _score_associations(survey, len(sample.terms)) for site, survey in sample.by_site.items()}
         further += site_differences.compare_effects(options.outcome, effects)
