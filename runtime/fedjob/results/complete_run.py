@@ -88,15 +88,13 @@ class CompleteRun:
     def covariance(self) -> Any:
         """The covariance matrix of a regression's coefficients, as a pandas.DataFrame by term. Needs pandas.
 
-        Raises StateError if the run has none, or if it is withheld.
+        Entries that could disclose a patient are NaN. Raises StateError if the run has no such matrix.
         """
         import pandas as pd
 
         estimates = read_outcome(self.folder).estimates
-        if estimates is None:
+        if estimates is None or not estimates.covariance:
             raise StateError(f"{self.folder}: this run has saved no covariance matrix")
-        if not estimates.covariance:
-            raise StateError(f"{self.folder}: the covariance matrix is withheld: {estimates.note}")
         return pd.DataFrame(list(estimates.covariance), index=list(estimates.terms), columns=list(estimates.terms))
 
     @property

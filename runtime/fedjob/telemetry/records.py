@@ -295,7 +295,7 @@ class Estimates:
     ratio: OR, RR or HR; "" if the effects are coefficients. effects: without the intercept. rows: number of those in
     the fit. events: None if the outcome has none, or if their number is suppressed. sites: whose rows are in the fit.
     omitted: the job's other sites, and why. note: sentences on the method and on incomplete rows.
-    covariance: of the coefficients, in the order of `terms`; empty if it is withheld, for the reason in the note.
+    covariance: of the coefficients, in the order of `terms`; NaN where it is withheld, for the reason in the note.
     """
 
     title: str

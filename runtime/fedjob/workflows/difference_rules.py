@@ -61,6 +61,11 @@ def can_hide_reversal(profiles: Profiles) -> bool:
     return len(minority) == len(majority) and any(min(share, 1 - share) <= _RARE_SHARE for share in shares.values())
 
 
+def has_two_codes(profiles: Profiles) -> bool:
+    """Return whether a column has at most two codes at each site, so that a site can have reversed them."""
+    return all(own.deviation == 0 or _is_binary(own) for own in profiles.values())
+
+
 def is_distinctive(profile: Profile) -> bool:
     """Return whether another site is unlikely to have the same values by chance, as it can with a few yes and no."""
     return profile.deviation > 0 and (profile.count >= _MANY or not _is_binary(profile))

@@ -13,6 +13,7 @@ def test_weights_and_robust_errors_with_ties_are_those_of_r():
     i = np.arange(80)
     rows = pd.DataFrame({"x": i * 7 % 11, "z": i % 3 == 0, "y": i % 5 > 0, "w": 0.5 + i % 7 / 4})
     rows["time"] = i * i % 13 // 2 + rows.x // 4
+    rows["time"] = (i + rows.time / 365.25) - i  # with rounding errors
     options = describe_model("Cox", time="time", weights="w", predictors=[{"name": "x"}, {"name": "z"}])
     table = table_of(run({"a": rows[::2], "b": rows[1::2], "c": rows.assign(y=False)}, options).history)
     assert table.columns["coefficient"] == pytest.approx([-0.112503422198, 0.108741106577], rel=1e-9)

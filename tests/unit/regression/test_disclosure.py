@@ -97,10 +97,26 @@ def test_the_columns_of_a_small_interaction_are_named(rows, more):
 
 
 @pytest.mark.security
-@pytest.mark.parametrize(("rows", "is_saved"), [(0, True), (1, False), (3, True)])
-def test_the_covariance_is_withheld_if_it_describes_a_small_cell(rows, is_saved):
-    estimates = run(with_cell(rows), model("treated", "dialysis")).history[0].details.estimates
-    assert bool(estimates.covariance) == is_saved == ("not saved" not in estimates.note)
+@pytest.mark.integration
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("more", [{}, POOLED], ids=["per site", "pooled"])
+@pytest.mark.parametrize("rows", [1, 12])
+@pytest.mark.parametrize("kind", ["codes", "hinge", "events"])
+def test_the_covariance_is_partly_withheld_if_it_describes_a_few_rows(kind, rows, more):
+    table = with_cell(rows)["a"]
+    if kind == "events":
+        table = table.assign(y=table.dialysis, x=table.year)
+    else:
+        table = table.assign(x=table.dialysis * (2.5 if kind == "codes" else table.years) - 1)
+    options = model("treated", "x", family="Poisson" if kind == "events" else "Linear", **more)
+    result = run(
+        {site: table[at::3] for at, site in enumerate("abc")} if more else {"a": table},
+        options,
+        **({"privacy": MASKS} if more else {}),
+    )
+    estimates = result.history[0].details.estimates
+    assert np.isfinite(estimates.covariance).sum() == (3 if rows == 1 else 9)
+    assert ("Only the covariances" in estimates.note) == (rows == 1)
 
 
 @pytest.mark.security

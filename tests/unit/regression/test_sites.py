@@ -33,6 +33,15 @@ def test_a_site_with_an_error_is_named(family, change, column):
     assert column in comparison.columns
 
 
+@pytest.mark.parametrize(("family", "column"), [("Cox", "y"), ("Linear", "old")])
+def test_reversed_codes_with_equal_shares_are_found_by_their_associations(family, column):
+    tables = {site: patients(family, 7 * seed) for seed, site in enumerate("abc")}
+    tables = {site: t.assign(**{column: (t.age + 4 * t.years > 71) ^ (site == "c")}) for site, t in tables.items()}
+    predictors = [{"name": name} for name in ("age", column) if name != "y"]
+    [warning] = run(tables, describe_model(family, predictors=predictors)).warnings
+    assert warning.message.startswith(f"{column!r} appears to be reversed at c,")
+
+
 def test_sites_with_the_same_rows_are_named():
     tables, options = hospitals("Linear"), describe_model("Linear")
     [warning] = run({**tables, "c": tables["a"][::-1]}, options).warnings
@@ -67,6 +76,8 @@ def test_splines_and_interactions_are_those_of_the_pooled_rows():
         ("I(age - age.mean())", "depend on other rows"),
         ("smoking", "depend on other rows"),
         ("C(smoking, levels=['never', 'former'])", "not among its levels"),
+        ("I(age > 70)", "rows without 'age' a value"),
+        ("0 + age", "always has an intercept"),
         ("y ~ age", "must return one data frame"),
         ("SECRET", "raised FactorEvaluationError"),
     ],

@@ -113,7 +113,7 @@ def test_the_files_have_all_digits_and_do_not_outlive_their_fit(tmp_path):
 
     page.write_reports(write_fit(tmp_path, replace(MODEL, covariance=(), note="Too few rows.")))
     assert not (tmp_path / "covariance.csv").exists()
-    with pytest.raises(StateError, match="withheld: Too few rows"):
+    with pytest.raises(StateError, match="no covariance matrix"):
         _ = CompleteRun(tmp_path).covariance
 
 

@@ -81,6 +81,14 @@ REGRESSION_PARAMETERS: Final = Limit(
     "The answer of a site has a sum for each pair of them",
     "The job is invalid",
 )
+COVARIANCE_WORK: Final = Limit(
+    "Regression",
+    "Disclosure check of the covariance matrix: rows × (pairs of coefficients)², with at most 256 pairs",
+    2_000_000_000,
+    "products",
+    "A site computes them in each step of the check",
+    "Only the covariances within each predictor are saved",
+)
 TERM_NAME: Final = Limit(
     "Regression",
     "Name of a term that the script computes",

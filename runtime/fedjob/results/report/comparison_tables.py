@@ -2,7 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import pairwise
 
+from fedjob.api.v1alpha1.workflows.regression import LEAST_COUNT
 from fedjob.base.text.formatting import names_text
 from fedjob.results.report.compared_run import ComparedRun
 from fedjob.results.report.estimate_text import format_heading
@@ -51,5 +53,8 @@ def _write_notes(runs: Sequence[ComparedRun]) -> Iterator[str]:
     for run in runs:
         if run.outcome.estimates and run.outcome.estimates.omitted:
             yield f"{run.label}: {describe_omitted(run.outcome.estimates)}"
+    sizes = sorted({run.outcome.estimates.rows for run in runs if run.outcome.estimates})
+    if any(larger - smaller < LEAST_COUNT for smaller, larger in pairwise(sizes)):
+        yield "Some fits differ by only one or two patients, and together can reveal them. Publish only one of these."
     if lacking := [run.label for run in runs if not run.outcome.estimates]:
         yield f"Not in this table: {names_text(lacking)}."

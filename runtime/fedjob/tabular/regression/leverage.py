@@ -65,6 +65,11 @@ def check_site(rows: SiteRows, names: Sequence[str]) -> list[str]:
     return [] if is_cleared else columns
 
 
+def is_safe(rows: SiteRows) -> bool:
+    """Return whether `check_site` finds nothing."""
+    return not check_site(rows, [""])
+
+
 def describe_isolation(columns: Sequence[str], min_count: int) -> str:
     """Return what `find_isolating_columns` has found, as a clause."""
     listed = names_text([repr(name) for name in columns], 6)

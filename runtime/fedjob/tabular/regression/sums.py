@@ -26,6 +26,14 @@ def sum_products(columns: Block, weights: Block | float = 1.0) -> Block:
     return products
 
 
+def score_correlations(covariance: Block, rows: float) -> Block:
+    """Return the z-score of the correlation of each two columns; 0 for a constant, and for a column with itself."""
+    scales = np.sqrt(np.outer(covariance.diagonal(), covariance.diagonal()))
+    scores: Block = math.sqrt(rows) * covariance / np.where(scales > 0, scales, np.inf)
+    np.fill_diagonal(scores, 0)
+    return scores
+
+
 def count_triangle(size: int) -> int:
     """Return the length of a packed matrix with this many rows."""
     return size * (size + 1) // 2
@@ -80,7 +88,9 @@ class Survey:
     """The sums with which the server checks the rows and compares the sites. None is weighted.
 
     events: the sum of the outcome. informative_sites: number of those whose rows affect the fit. copies: number of those
-    that find that all sites have their rows. encodings: digests of knots and levels.
+    that find that all sites have their rows. encodings: digests of knots and levels. covariance_vetoes: number of sites
+    whose own check of `covariance` fails. event_scores: in a Cox model, each column's correlation with the event as a
+    z-score; 0 if the site withholds them.
     sizes: [sites, 2], rows and events of each site, if they have effects. products: of the intercept, the design's
     columns and the further ones, all centred.
     """
@@ -91,6 +101,8 @@ class Survey:
     copies: float
     encodings: float
     squared_encodings: float
+    covariance_vetoes: float
+    event_scores: Block
     sizes: Block
     products: Block
 
@@ -106,19 +118,19 @@ class Survey:
 
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the products."""
-        *counts, sizes, products = vars(self).values()
-        return np.concatenate([counts, sizes.ravel(), pack_triangle(products)])
+        *counts, event_scores, sizes, products = vars(self).values()
+        return np.concatenate([counts, event_scores, sizes.ravel(), pack_triangle(products)])
 
     @staticmethod
     def count_numbers(sites: int, columns: int) -> int:
         """Return the length of the flat form."""
-        return 6 + 2 * sites + count_triangle(1 + columns)
+        return 7 + columns + 2 * sites + count_triangle(1 + columns)
 
     @classmethod
-    def unflatten(cls, numbers: Block, sites: int) -> Survey:
+    def unflatten(cls, numbers: Block, sites: int, columns: int) -> Survey:
         """Return what `flatten` has written."""
-        counts, sizes, products = np.split(numbers, [6, 6 + 2 * sites])
-        fields = [*counts.tolist(), sizes.reshape(sites, 2), unpack_triangle(products)]
+        counts, event_scores, sizes, products = np.split(numbers, np.cumsum([7, columns, 2 * sites]))
+        fields = [*counts.tolist(), event_scores, sizes.reshape(sites, 2), unpack_triangle(products)]
         return cls(*fields)
 
 

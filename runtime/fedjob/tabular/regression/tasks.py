@@ -27,6 +27,7 @@ class Request:
     coefficient of their own; those come last.
     subject: the `Survey`, a step of the pooled `leverage` check, or the products of the score residuals.
     checksum: for the survey; see `Member.is_copy_of_all`. whitenings: see `leverage`; each is flat.
+    of_covariance: the check is that of `covariance`, not of the design.
     """
 
     iteration: int = 0
@@ -36,11 +37,14 @@ class Request:
     subject: Subject = ""
     checksum: int = 0
     whitenings: tuple[tuple[float, ...], ...] = ()
+    of_covariance: bool = False
 
     @property
     def name(self) -> str:
         """The name of its sum, which a site answers only once under masks."""
-        return f"{self.subject} {len(self.whitenings)}" if self.subject else f"iteration {self.iteration}"
+        if not self.subject:
+            return f"iteration {self.iteration}"
+        return f"{self.subject} {len(self.whitenings)}" + " of the covariance" * self.of_covariance
 
     def encode(self) -> bytes:
         """Return its bytes. Without a subject they are the same in every release, as a site may have recorded them."""

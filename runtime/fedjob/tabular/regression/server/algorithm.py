@@ -14,7 +14,7 @@ from ....workflows.peers import ServerPeers
 from ...sums.cohort import Cohort
 from .coefficients import describe_empty_sites, summarize, tabulate
 from .differences import compare_sites
-from .disclosure import check_pooled_design
+from .disclosure import check_pooled_design, explain_unsafe_covariance
 from .fitting import Fit, fit_model
 from .sample import ask_for_sample
 
@@ -47,6 +47,7 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions) -> 
     if options.is_pooled:
         check_pooled_design(cohort, sample, options)
     fit = fit_model(cohort, sample, options)
+    withheld = explain_unsafe_covariance(cohort, sample, options)
 
     omitted = _report_omitted_sites(peers, cohort, fit)
     if empty := describe_empty_sites(sample, fit):
@@ -55,7 +56,8 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions) -> 
         what = f"{options.outcome!r} varies more than a Poisson model assumes, so the standard errors are too small"
         peers.warn("Overdispersion", f"{what}; set spec.workflow.options.standardErrors to Robust")
     table = tabulate(fit, sample, options, omitted)
-    return Details(tables=(table,), comparison=comparison, estimates=summarize(table, fit, sample, options, omitted))
+    estimates = summarize(table, fit, sample, options, omitted, withheld)
+    return Details(tables=(table,), comparison=comparison, estimates=estimates)
 
 
 def _report_omitted_sites(peers: ServerPeers, cohort: Cohort, fit: Fit) -> tuple[Missing, ...]:

@@ -13,8 +13,8 @@ import numpy as np
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....base.text.formatting import count_text, metric_text, names_text, plural
 from ....telemetry.records import Estimate, Estimates, Missing, Table
+from ..covariance import keep_blocks
 from . import student_t
-from .disclosure import explain_unsafe_covariance
 from .fitting import Fit, name_effect
 from .sample import Sample
 
@@ -49,14 +49,19 @@ def tabulate(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequ
 
 
 def summarize(
-    table: Table, fit: Fit, sample: Sample, options: RegressionOptions, omitted: tuple[Missing, ...]
+    table: Table, fit: Fit, sample: Sample, options: RegressionOptions, omitted: tuple[Missing, ...], withheld: str
 ) -> Estimates:
-    """Return the effects in a fit's table, with their references, the size of the sample and the covariance."""
+    """Return the effects in a fit's table, with their references, the size of the sample and the covariance.
+
+    withheld: why the whole covariance matrix must not be published, or "".
+    """
     sentences = [*_describe_method(options), describe_empty_sites(sample, fit)]
     if incomplete := _describe_incomplete_rows(sample, options):
         sentences.append(f"Besides these rows, {incomplete}")
-    if withheld := explain_unsafe_covariance(sample, options.strictest_count):
-        sentences.append(f"The covariance matrix is not saved: {withheld}")
+    covariance = (fit.covariance + fit.covariance.T) / 2
+    if withheld:
+        covariance = keep_blocks(covariance, fit.terms, options)
+        sentences.append(f"Only the covariances within each predictor are saved: {withheld}")
     return Estimates(
         title=table.title,
         ratio=_ABBREVIATIONS.get(options.family, ""),
@@ -68,7 +73,7 @@ def summarize(
         omitted=omitted,
         note=_join(sentences),
         terms=fit.terms,
-        covariance=() if withheld else tuple(map(tuple, ((fit.covariance + fit.covariance.T) / 2).tolist())),
+        covariance=tuple(map(tuple, covariance.tolist())),
     )
 
 
@@ -114,7 +119,7 @@ def _describe_method(options: RegressionOptions) -> Iterator[str]:
     if options.outcome_categories:
         yield f"Event: {options.outcome}={options.outcome_categories[1]}"
     if options.weights:
-        yield f"Weighted by {options.weights}"
+        yield f"Weighted by {options.weights}; patients and events are unweighted counts of rows"
     if options.offset:
         yield f"Offset: {options.offset}"
     if options.is_robust:

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
 
 from ....api.v1alpha1.workflows.regression import RegressionOptions
-from ....telemetry.records import Comparison
+from ....telemetry.records import Comparison, Difference
 from ....tensors.tree import Block
 from ....workflows import site_differences
-from ....workflows.difference_rules import is_distinctive
+from ....workflows.difference_rules import has_two_codes, is_distinctive
 from ....workflows.peers import ServerPeers
 from ....workflows.profiles import Profile
 from ... import comparison
 from ...sums.cohort import Cohort
-from ..sums import Survey
+from ..sums import Survey, score_correlations
 from .sample import Sample
 
 _ROUNDING: Final = 1e-12  # relative error of a sum
@@ -43,9 +44,7 @@ def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: R
     further = comparison.find_copies(fingerprints)
     for predictor in options.predictors:
         further += comparison.find_swaps(predictor.name, predictor.categories or (), columns)
-    if options.family == "Logistic":
-        effects = {site: _score_associations(survey, len(sample.terms)) for site, survey in sample.by_site.items()}
-        further += site_differences.compare_effects(options.outcome, effects)
+    further += _find_reversals(sample, columns, options)
     return comparison.publish(peers, columns, cohort.sites, further)
 
 
@@ -78,9 +77,17 @@ def _compute_moments(survey: Survey) -> tuple[Block, Block]:
     return shifts, np.where(np.outer(varies, varies), covariance, 0)
 
 
-def _score_associations(survey: Survey, terms: int) -> Block:
-    """Return the z-score of each term's correlation with the outcome, which is the column after the terms."""
-    _, covariance = _compute_moments(survey)
-    scales = np.sqrt(covariance.diagonal()[:terms] * covariance[terms, terms])
-    scores: Block = math.sqrt(survey.rows) * covariance[terms, :terms] / np.where(scales > 0, scales, 1)
-    return scores
+def _find_reversals(sample: Sample, columns: comparison.Columns, options: RegressionOptions) -> Iterator[Difference]:
+    """Yield the sites at which a column of two codes is related to all other columns in the opposite way."""
+    scores = {site: score_correlations(_compute_moments(own)[1], own.rows) for site, own in sample.by_site.items()}
+    names = [*sample.terms, *options.further_columns.values()]
+    if options.family == "Cox":
+        names.append(options.outcome)
+        for site, own in sample.by_site.items():
+            scores[site] = np.pad(scores[site], (0, 1))
+            scores[site][-1, :-1] = scores[site][:-1, -1] = own.event_scores
+    predictors = {term: each.name for each in options.predictors for term in each.terms}
+    for at, term in enumerate(names):
+        name = predictors.get(term, term)
+        if name in columns and has_two_codes(columns[name]):
+            yield from site_differences.compare_effects(name, {site: own[at] for site, own in scores.items()})

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-
-import numpy as np
 
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....errors import JobFailed
 from ....tensors.tree import Block
 from ...sums.cohort import Cohort
-from .. import leverage
-from ..sums import Survey, count_triangle, unpack_triangle
+from .. import covariance, leverage
+from ..sums import count_triangle, unpack_triangle
 from ..tasks import Request, Subject
 from .sample import Sample
 
@@ -39,6 +36,22 @@ def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptio
         raise _refuse(what, f"{remedy}, or check for mistyped values")
 
 
+def explain_unsafe_covariance(cohort: Cohort, sample: Sample, options: RegressionOptions) -> str:
+    """Return why the whole covariance matrix must not be published, or "". Raises BeginAgain and JobFailed."""
+    if sample.survey is None:
+        return "a site runs an earlier release of fedjob"
+    if not (options.is_pooled or sample.survey.covariance_vetoes):
+        return ""
+    if not covariance.can_check(options.family, len(sample.terms), sample.totals.rows):
+        return "the model is too large for the disclosure check of the others"
+    risk = f"the others could describe fewer than {options.strictest_count} rows"
+    if not options.is_pooled:
+        return f"{risk} of a site"
+    size = covariance.count_products(options.family, len(sample.terms))
+    rows = _PooledRows(cohort, tuple(sample.centres.tolist()), size, of_covariance=True)
+    return risk if leverage.find_isolating_columns(rows, [""]) else ""
+
+
 def _refuse(what: str, remedy: str) -> JobFailed:
     return JobFailed("TooFewRows", f"{what}, so the result could disclose them; {remedy}")
 
@@ -50,6 +63,7 @@ class _PooledRows:
     cohort: Cohort
     centres: tuple[float, ...]
     size: int
+    of_covariance: bool = False
 
     def multiply(self, whitenings: Sequence[Block]) -> Block:
         return unpack_triangle(self._ask("Products", whitenings, count_triangle(self.size)))
@@ -59,34 +73,5 @@ class _PooledRows:
 
     def _ask(self, subject: Subject, whitenings: Sequence[Block], count: int) -> Block:
         flat = tuple(tuple(each.ravel().tolist()) for each in whitenings)
-        return self.cohort.add_up(Request(subject=subject, centres=self.centres, whitenings=flat).encode(), count).total
-
-
-def explain_unsafe_covariance(sample: Sample, min_count: int) -> str:
-    """Return why the covariance matrix must not be published, or "".
-
-    Its inverse has a sum over each cell in the cross-tabulation of two predictors, even if no coefficient describes it.
-    """
-    if sample.survey is None:
-        return "a site runs an earlier release of fedjob"
-    indicators = _list_indicators(sample.survey, sample.centres[: len(sample.terms)])
-    cells = np.rint(indicators @ sample.survey.products @ indicators.T)
-    if ((cells > 0) & (cells < min_count)).any():
-        return f"it would describe a combination of two categories that has fewer than {min_count} rows"
-    return ""
-
-
-def _list_indicators(survey: Survey, means: Block) -> Block:
-    """Return the categories as combinations of the survey's columns, also those that a script has encoded itself."""
-    one, *columns = np.eye(len(survey.products))
-    indicators = [one]
-    reference = one  # the rows without any category of the current predictor
-    for column, mean in zip(columns, means, strict=False):
-        indicator = column + mean % 1 * one
-        count = indicator @ survey.products @ one
-        if not math.isclose(indicator @ survey.products @ indicator, count):  # it has more than two values
-            continue
-        is_same_predictor = math.isclose(indicator @ survey.products @ reference, count)
-        reference = (reference if is_same_predictor else one) - indicator
-        indicators += [indicator, one - indicator, reference]
-    return np.array(indicators)
+        request = Request(subject=subject, centres=self.centres, whitenings=flat, of_covariance=self.of_covariance)
+        return self.cohort.add_up(request.encode(), count).total

@@ -10,7 +10,7 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....tensors.tree import Block
-from .. import families
+from .. import covariance, families
 from ..cox import Stratum
 from ..leverage import SiteRows
 from ..sums import Derivatives, Totals, sum_products
@@ -75,6 +75,14 @@ class Design:
         if centres is None:
             return SiteRows(columns, self.weights, min_count, has_own_intercept=True)
         return SiteRows(add_intercept(columns, centres), self.weights, min_count, has_own_intercept=False)
+
+    def select_products(self, min_count: int, centres: Block) -> SiteRows:
+        """Return the products that the covariance matrix sums, for `leverage`."""
+        kept = self.is_informative
+        products = covariance.expand(
+            self.options.family, add_intercept(self.matrix[:, kept], centres), self.outcome[kept]
+        )
+        return SiteRows(products, self.weights[kept], min_count, has_own_intercept=not self.options.is_pooled)
 
     def add_up(self) -> Totals:
         """Return the totals of the rows."""

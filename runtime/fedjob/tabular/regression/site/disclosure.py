@@ -12,7 +12,8 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.regression import LEAST_COUNT
 from ....tensors.tree import Block
-from .. import leverage
+from .. import covariance, leverage
+from ..sums import score_correlations
 from .design import Design
 
 _POOL: Final = "set spec.workflow.options.thresholds to Pooled, with secure aggregation"
@@ -26,6 +27,21 @@ def check_disclosure(design: Design) -> None:
         raise _refuse(what, "use fewer predictors")
     _check_columns(design)
     _check_combinations(design)
+
+
+def allows_covariance(design: Design, centres: Block) -> bool:
+    """Return whether the whole covariance matrix is safe for this site's rows."""
+    if not covariance.can_check(design.options.family, len(design.matrix), design.rows):
+        return False
+    return leverage.is_safe(design.select_products(design.options.strictest_count, centres))
+
+
+def score_events(design: Design) -> Block:
+    """Return the `Survey.event_scores` of a Cox model, whose other sums have no products with the event."""
+    columns = np.vstack([design.stack_columns(), design.outcome])
+    rows = leverage.SiteRows(columns, np.ones(design.rows), design.options.strictest_count, has_own_intercept=True)
+    scores = score_correlations(rows.multiply([]), design.rows)[-1, :-1]
+    return scores if leverage.is_safe(rows) else np.zeros_like(scores)
 
 
 def _check_columns(design: Design) -> None:

@@ -19,11 +19,11 @@ from ....workflows.requests import ANSWER
 from ...sums import digits
 from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
-from .. import leverage
+from .. import covariance, leverage
 from ..sums import Derivatives, Survey, pack_triangle, sum_products
 from ..tasks import TERMS, Request
 from .design import Design, add_intercept
-from .disclosure import check_disclosure
+from .disclosure import allows_covariance, check_disclosure, score_events
 from .reading import read_design
 from .terms import MakeTerms
 
@@ -55,7 +55,7 @@ class Participant(Member[Request]):
 
     def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design) -> None:
         options = design.options
-        checks = len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0
+        checks = 2 * len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0  # of design and covariance
         requests = 3 + checks + options.max_iterations  # with the totals, the survey and the residuals
         super().__init__(config, keyring, Request, design.digest, requests)
         self._design = design
@@ -76,6 +76,9 @@ class Participant(Member[Request]):
             return "leverages, although the job has no pooled thresholds"
         if len(request.whitenings) > (leverage.STEPS if request.subject in _OF_LEVERAGE else 0):
             return "more steps than the check of leverage needs"
+        can_check = covariance.can_check(options.family, len(self._design.matrix), self._design.rows)
+        if request.of_covariance and not (can_check and request.subject in _OF_LEVERAGE):
+            return "a check of the covariance that the job does not need"
         is_too_large = max(len(request.coefficients), len(request.own_effects)) > REGRESSION_PARAMETERS.value
         if is_too_large or (len(request.centres), len(request.coefficients)) != self._find_lengths(request):
             return "another model than that of spec.workflow.options"
@@ -110,6 +113,8 @@ class Participant(Member[Request]):
         design = self._design
         events = float(design.outcome.sum())
         is_own = [site == self.config.site for site in request.own_effects]
+        centres = np.array(request.centres)
+        compares_events = self._options.family == "Cox" and not self.is_masked
         return Survey(
             events=events,
             sites_with_rows=design.rows > 0,
@@ -117,12 +122,15 @@ class Participant(Member[Request]):
             copies=self.is_masked and self.is_copy_of_all(request.checksum),
             encodings=design.encoding,
             squared_encodings=design.encoding**2,
+            covariance_vetoes=not (self._options.is_pooled or allows_covariance(design, centres)),
+            event_scores=score_events(design) if compares_events else np.zeros_like(centres),
             sizes=np.outer(is_own, [design.rows, events]),
-            products=sum_products(add_intercept(design.stack_columns(), np.array(request.centres))),
+            products=sum_products(add_intercept(design.stack_columns(), centres)),
         )
 
     def _check_leverage(self, request: Request) -> Block:
-        rows = self._design.select_fitted_rows(self._options.strictest_count, np.array(request.centres))
+        select = self._design.select_products if request.of_covariance else self._design.select_fitted_rows
+        rows = select(self._options.strictest_count, np.array(request.centres))
         size = len(rows.columns)
         whitenings = [np.reshape(each, (size, size)) for each in request.whitenings]
         if request.subject == "Products":

@@ -14,6 +14,7 @@ from .design import Design
 from .terms import MakeTerms, compute_terms
 
 _LARGEST_OFFSET: Final = 50.0  # on a logarithmic scale
+_TIED: Final = 1e-10  # relative difference of two times
 _LIST_OUTCOMES: Final = "list its two values in spec.workflow.options.outcomeCategories, the event last"
 
 
@@ -48,7 +49,7 @@ def read_design(table: Any, make_terms: MakeTerms | None, options: RegressionOpt
         exposure=exposure,
         weights=weights,
         offset=offset,
-        ranks=np.unique(time, return_inverse=True)[1].astype(np.float64),
+        ranks=_rank_times(time),
         incomplete=rows.shape[1] - len(outcome),
         script_terms=tuple(terms.columns),
         encoding=terms.encoding,
@@ -86,6 +87,14 @@ def _expand(values: Block, predictor: Predictor) -> Block:
     if not predictor.categories:
         return values[None]
     return np.array([values == position for position in range(1, len(predictor.categories))], np.float64)
+
+
+def _rank_times(times: Block) -> Block:
+    """Return the rank of each time. Times that differ only by rounding, as differences of ages do, are tied."""
+    distinct, positions = np.unique(times, return_inverse=True)
+    is_later = np.diff(distinct, prepend=-np.inf) > _TIED * distinct
+    ranks: Block = is_later.cumsum(dtype=np.float64)[positions]
+    return ranks
 
 
 def _check_columns(read: Sequence[tuple[str, Block]], options: RegressionOptions) -> None:

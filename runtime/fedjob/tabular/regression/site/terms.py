@@ -24,19 +24,25 @@ from ... import columns
 MakeTerms = Callable[[Any], Any]
 _INTERCEPT: Final = "Intercept"  # of formulaic and patsy
 _DIGEST_BITS: Final = 20  # so that sums of squares of digests are exact as floats
+_SEE_LOG: Final = "check the columns' names and the splines' bounds, and see the site's log"
+_PROBED_ROWS: Final = 200
 _EXAMPLE: Final = 'terms=lambda rows: model_matrix("age * treated", rows)'
 _FIX_STATE: Final = (
-    "state all knots, bounds and levels, as in bs(age, knots=[60], lower_bound=18, upper_bound=100) and "
-    "C(stage, levels=[1, 2, 3])"
+    "state all knots, bounds, levels and centers, as in bs(age, knots=[60], lower_bound=18, upper_bound=100), "
+    "C(stage, levels=[1, 2, 3]) and poly(age - 60, 2, raw=True)"
 )
 log = logging.getLogger("fedjob")
 
 
 class Terms(NamedTuple):
-    """columns: by name, a value for each row of the table; NaN where it has none. encoding: see `digest_encoding`."""
+    """columns: by name, a value for each row of the table; NaN where it has none. encoding: see `digest_encoding`.
+
+    drops_intercept: whether a formula asks for a model without one.
+    """
 
     columns: dict[str, Block]
     encoding: int
+    drops_intercept: bool = False
 
 
 def compute_terms(table: Any, make_terms: MakeTerms | None, options: RegressionOptions) -> Terms:
@@ -49,12 +55,16 @@ def compute_terms(table: Any, make_terms: MakeTerms | None, options: RegressionO
         raise ValueError(f"spec.workflow.options.scriptTerms needs a pandas table and a function, as in {_EXAMPLE}")
 
     table = table.reset_index(drop=True)
-    terms = _call(make_terms, table, "for the details, see the site's log")
+    terms = _call(make_terms, table, _SEE_LOG)
     _check_names(list(terms.columns), options)
-    for part in _choose_parts(terms):
+    if terms.drops_intercept and options.has_intercept:
+        raise ValueError("the model always has an intercept; remove '0 +' or '- 1' from the formula")
+    complete = np.flatnonzero(~np.isnan(list(terms.columns.values())).any(axis=0))
+    for part in filter(len, (complete[::2], complete[1::2], complete[:1], complete[-1:])):
         again = _call(make_terms, table.iloc[part], f"it must also work on a single row, so {_FIX_STATE}")
         if not _agree(terms, again, part):
             raise ValueError(f"a row's terms depend on other rows, so each site would fit another model; {_FIX_STATE}")
+    _check_missing_values(table, make_terms, terms, complete, options)
     return terms
 
 
@@ -95,13 +105,13 @@ def _call(make_terms: MakeTerms, rows: Any, remedy: str) -> Terms:
     is_frame = hasattr(matrix, "columns") and hasattr(matrix, "reindex")
     if not (is_frame and matrix.index.is_unique and matrix.index.isin(rows.index).all()):
         raise ValueError(
-            f"the function of terms must return one data frame with its argument's index, as in {_EXAMPLE}"
+            f"the function of terms must return one data frame with its argument's index and no outcome, as in {_EXAMPLE}"
         )
 
     named = columns.by_name(matrix.reindex(rows.index), "the terms")  # formulaic drops incomplete rows
-    named.pop(_INTERCEPT, None)
+    drops_intercept = named.pop(_INTERCEPT, None) is None and hasattr(matrix, "model_spec")
     values = {name: columns.plain_numbers(named[name], f"term {at}") for at, name in enumerate(named, start=1)}
-    return Terms(values, digest_encoding(matrix))
+    return Terms(values, digest_encoding(matrix), drops_intercept)
 
 
 def _check_names(names: list[str], options: RegressionOptions) -> None:
@@ -115,10 +125,21 @@ def _check_names(names: list[str], options: RegressionOptions) -> None:
             raise ValueError(f"{name!r} is both in spec.workflow.options and among the script's terms; remove one")
 
 
-def _choose_parts(terms: Terms) -> list[Block]:
-    """Return the positions of two halves of the complete rows, and of two single ones."""
-    complete = np.flatnonzero(~np.isnan(list(terms.columns.values())).any(axis=0))
-    return [part for part in (complete[::2], complete[1::2], complete[:1], complete[-1:]) if len(part)]
+def _check_missing_values(
+    table: Any, make_terms: MakeTerms, terms: Terms, complete: Block, options: RegressionOptions
+) -> None:
+    """Raise ValueError if a row has terms although they depend on a value that it lacks, as NaN > 300 is False."""
+    for name, column in table.items():
+        lacking = complete[column.isna().to_numpy()[complete]]
+        known = np.flatnonzero(column.notna())
+        if name in options.columns or not (len(lacking) and len(known)):
+            continue
+        part = np.resize(lacking, _PROBED_ROWS)
+        filled = table.iloc[part].reset_index(drop=True)
+        filled[name] = column.array[known[np.linspace(0, len(known) - 1, _PROBED_ROWS, dtype=int)]]
+        if not _agree(terms, _call(make_terms, filled, _SEE_LOG), part):
+            what = f"the terms give rows without {name!r} a value, as if they had one"
+            raise ValueError(f"{what}; impute that column in the table, or pass only the rows that have it")
 
 
 def _agree(whole: Terms, again: Terms, part: Block) -> bool:
