@@ -186,3 +186,10 @@ def test_statistics_without_figures_by_site_are_not_of_zero_sites(tmp_path):
     assert "900 values, all but 1 site" in summary(read_comparison({"a": tmp_path}))
     (chart,) = statistics_charts([feature])
     assert (chart.title, chart.finding) == ("age", "61.50 ± 12.00, of 900 values")
+
+
+@pytest.mark.parametrize("fewer", [0, 2, 3])
+def test_fits_that_differ_by_a_few_patients_get_a_caution(tmp_path, fewer):
+    sizes = {"a": 90, "b": 90 - fewer}
+    folders = {name: write_fit(tmp_path / name, Estimates("Fit", rows=rows)) for name, rows in sizes.items()}
+    assert ("Some fits differ" in summary(read_comparison(folders))) == (fewer == 2)
