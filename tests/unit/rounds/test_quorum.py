@@ -219,5 +219,12 @@ def test_a_site_that_is_there_and_silent_is_told_from_one_that_left() -> None:
     )
 
 
+def test_a_round_that_fails_early_blames_only_the_sites_that_dropped_out() -> None:
+    state = Votes(frozenset("abc"), out={"c": "Declined: no"}, silent=lambda _: "has not called send")
+    assert decide(Rule(quorum=3, deadline_seconds=60.0), state, 0.1) == NotMet(
+        "3 of 3 results needed, got 0 (c: Declined: no; a, b: still working)"
+    )
+
+
 def test_lost_sites_are_waited_for_however_short_the_policy_says() -> None:
     assert decide(replace(RULE, wait_seconds=0.5), asked("a", lost="bc"), 1) == Wait(60.0)

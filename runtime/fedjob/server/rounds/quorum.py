@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from ...api.result import Absence
 from ...base.text.absences import grouped
+from ...base.text.formatting import names_text
 from ...workflows.peers import Close
 
 
@@ -79,7 +80,7 @@ def decide(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | Closed | 
         return Closed()
     hoped = asked.answered | (asked.sites - set(asked.out if rule.wait_seconds > 0 else asked.absent))
     if len(hoped) < rule.quorum or not required <= hoped:
-        return NotMet(_missing(rule, asked, required))
+        return NotMet(_missing(rule, asked, required, working=pending if asked.absent else frozenset()))
     if elapsed_seconds < rule.deadline_seconds:
         return Wait(rule.deadline_seconds)
     if enough:
@@ -88,8 +89,12 @@ def decide(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | Closed | 
     return Wait(last) if elapsed_seconds < last else NotMet(_missing(rule, asked, required))
 
 
-def _missing(rule: Rule, asked: Votes, required: frozenset[str]) -> str:
-    reasons = grouped((s, asked.absent.get(s) or asked.silent(s)) for s in sorted(asked.sites - asked.answered))
+def _missing(rule: Rule, asked: Votes, required: frozenset[str], working: frozenset[str] = frozenset()) -> str:
+    """Say which results are missing. working: sites that still had time, and so are not to blame."""
+    causes = sorted(asked.sites - asked.answered - working)
+    reasons = grouped((s, asked.absent.get(s) or asked.silent(s)) for s in causes)
+    if working:
+        reasons += f"; {names_text(sorted(working))}: still working"
     need = f"{rule.quorum} of {len(asked.sites)} results needed"
     if required - asked.answered:
         need += f", {', '.join(sorted(required - asked.answered))} required"
