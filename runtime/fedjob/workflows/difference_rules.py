@@ -74,10 +74,10 @@ def is_distinctive(profile: Profile) -> bool:
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
     """Return two sides whose z-scores are opposite, or no sites. The first is smaller, unless there is no majority."""
     z_scores = {site: np.ravel(own) for site, own in sorted(effects.items())}
-    agreeing = _find_agreeing_sites(z_scores)
+    agreeing = _find_agreeing_sites(z_scores) or _find_sites_certain_together(z_scores)
     if not agreeing:
         return [], []
-    typical = np.sum([z_scores[site] for site in agreeing], axis=0) / math.sqrt(len(agreeing))
+    typical = _combine([z_scores[site] for site in agreeing])
     others = {site: own for site, own in z_scores.items() if site not in agreeing}
     opposed = [site for site, own in others.items() if _is_opposite(own, typical)]
     if not opposed:
@@ -102,6 +102,21 @@ def _find_agreeing_sites(z_scores: Mapping[str, Block]) -> list[str]:
     certain = [site for site, own in z_scores.items() if _peak(own) >= _CERTAIN]
     groups = _groups(certain, lambda a, b: _cosine(z_scores[a], z_scores[b]) > _SAME_SIDE)
     return groups[0] if groups else []
+
+
+def _find_sites_certain_together(z_scores: Mapping[str, Block]) -> list[str]:
+    """Return all sites but the one that agrees least, if their association is certain although no single site's is."""
+    if len(z_scores) < 3:
+        return []
+    total = _combine(list(z_scores.values()))
+    _, *others = sorted(z_scores, key=lambda site: float(z_scores[site] @ total))
+    return others if _peak(_combine([z_scores[site] for site in others])) >= _CERTAIN else []
+
+
+def _combine(z_scores: Sequence[Block]) -> Block:
+    """Return the z-scores of several sites together, by Stouffer's method."""
+    combined: Block = np.sum(z_scores, axis=0) / math.sqrt(len(z_scores))
+    return combined
 
 
 def _is_opposite(z_scores: Block, typical: Block) -> bool:

@@ -6,7 +6,7 @@ import pytest
 
 from fedjob.tabular.regression.leverage import SiteRows, check_site
 from harness.masking import MASKS
-from harness.regression import assert_pooled, describe_model, fail, hospitals, patients, run, table_of
+from harness.regression import SMOKING, assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
 POOLED = {"thresholds": "Pooled"}
 
@@ -105,7 +105,7 @@ def test_the_columns_of_a_small_interaction_are_named(rows, more):
 def test_the_covariance_is_partly_withheld_if_it_describes_a_few_rows(kind, rows, more):
     table = with_cell(rows)["a"]
     if kind == "events":
-        table = table.assign(y=table.dialysis, x=table.year)
+        table = table.assign(y=table.dialysis, x=table.year, treated=2.5 * table.treated)
     else:
         table = table.assign(x=table.dialysis * (2.5 if kind == "codes" else table.years) - 1)
     options = model("treated", "x", family="Poisson" if kind == "events" else "Linear", **more)
@@ -134,6 +134,29 @@ def test_the_covariance_is_partly_withheld_if_it_describes_a_few_rows(kind, rows
 def test_a_row_can_be_isolated_in_other_ways(change, options):
     table = patients("Linear").assign(rare=lambda t: t.index < 9, **change)
     assert "can set fewer than 3 rows apart" in fail({"a": table}, options)
+
+
+@pytest.mark.security
+@pytest.mark.integration
+@pytest.mark.sample(3)
+@pytest.mark.parametrize("more", [{}, POOLED], ids=["per site", "pooled"])
+@pytest.mark.parametrize("family", ["Logistic", "Poisson", "Linear"])
+@pytest.mark.parametrize("cell", ["smoking == 'never'", "sex == 1", "sex == 2 and treated == 0", "sex + treated == 1"])
+@pytest.mark.parametrize("rare", [0, 1], ids=["survivors", "deaths"])
+def test_a_category_needs_enough_rows_of_each_outcome(rare, cell, family, more):
+    rows = patients("Logistic", rows=600).dropna().assign(sex=lambda t: 1 + t.index % 2, treated=lambda t: t.year % 2)
+    rows["both"] = (rows.sex == 2) * rows.treated
+    members = rows.query(cell).index
+    options = model("age", "sex", "treated", "both", family=family, **more)
+    options["predictors"].append(SMOKING)
+
+    def divide(count):
+        table = rows.astype({"y": int})
+        table.loc[members, "y"] = np.where(np.arange(len(members)) < count, rare, 1 - rare)
+        return {site: table[at::3] for at, site in enumerate("abc")}
+
+    assert fail(divide(2), options, privacy=MASKS).startswith("TooFewRows: within a category of")
+    assert run(divide(12), options, privacy=MASKS).history[0].details.estimates.rows == len(rows)
 
 
 def test_a_few_incomplete_rows_are_not_counted():

@@ -96,8 +96,9 @@ def test_an_outcome_need_not_be_0_and_1(words, more):
 
 def test_overdispersed_counts_cause_a_warning():
     table = hospitals("Poisson")["a"]
-    [warning] = run({"a": table.assign(y=4 * table.y)}, describe_model("Poisson")).warnings
-    assert warning.reason == "Overdispersion"
+    result = run({"a": table.assign(y=4 * table.y)}, describe_model("Poisson"))
+    assert [warning.reason for warning in result.warnings] == ["Overdispersion"]
+    assert "Caution: 'y' varies more" in result.history[0].details.estimates.note
 
 
 def test_a_column_far_from_zero_keeps_its_precision():

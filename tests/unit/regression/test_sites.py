@@ -31,6 +31,7 @@ def test_a_site_with_an_error_is_named(family, change, column):
     assert (comparison.differences[0].column, comparison.differences[0].sites) == (column, ("c",))
     assert result.warnings[0].reason == "SitesDiffer"
     assert column in comparison.columns
+    assert f"Caution: {comparison.differences[0].message}" in table_of(result.history).note
 
 
 @pytest.mark.parametrize(("family", "column"), [("Cox", "y"), ("Linear", "old")])

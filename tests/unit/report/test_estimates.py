@@ -164,7 +164,7 @@ def test_runs_with_other_terms_families_and_tables_are_compared(tmp_path):
     table_one = Table("Table 1", {"n": [759]}, ("men",), text={"Overall": ["759 (82 %)"]})
     folders = [write_fit(tmp_path / "a"), write_fit(tmp_path / "b", linear), write_fit(tmp_path / "c", None, table_one)]
     comparison = read_comparison({folder.name: folder for folder in folders})
-    assert [(row.label, *row.cells[::2]) for row in compare_estimates(comparison.runs).table.rows] == [
+    assert [(row.label, *row.cells[::2]) for row in compare_estimates(comparison).table.rows] == [
         ("Patients (rows)", "1,200", "90"),
         ("Events", "87", "–"),
         ("Sites", "2 of 3", "1"),

@@ -265,6 +265,19 @@ def test_of_opposite_effects_the_minority_is_named_or_else_both_sides(z, sites, 
     assert found.message == f"'x' appears to be reversed {where}; check what each code means"
 
 
+def test_small_sites_reveal_an_opposite_one_together():
+    effects = {site: np.array([z, z / 2]) for site, z in zip("abcde", (3.1, 3.5, -4.4, 3.7, 3.9), strict=True)}
+    (found,) = site_differences.compare_effects("x", effects)
+    assert found.sites == ("c",)
+
+
+def test_sites_without_an_association_are_hardly_ever_opposite():
+    draws = np.random.default_rng(0).normal(size=(200, 20, 4))
+    assert not any(
+        site_differences.compare_effects("x", dict(zip("abcdefghijklmnopqrst", z, strict=True))) for z in draws
+    )
+
+
 def test_sites_with_one_class_each_raise_no_alarm_but_another_unit_still_does():
     iris = datasets.load_iris(as_frame=True).frame
     tables = {

@@ -47,7 +47,7 @@ def render(comparison: Comparison) -> str:
         ],
         common=comparison.common_columns()[:most],
         sections=[section for section in sections if section.charts],
-        estimates=compare_estimates(comparison.runs),
+        estimates=compare_estimates(comparison),
         tables=list_other_tables(comparison.runs),
         by_value=by_value,
         means=comparison.mean_columns()[:most] if comparison.averaged_fields else [],

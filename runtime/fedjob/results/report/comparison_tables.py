@@ -7,6 +7,7 @@ from itertools import pairwise
 from fedjob.api.v1alpha1.workflows.regression import LEAST_COUNT
 from fedjob.base.text.formatting import names_text
 from fedjob.results.report.compared_run import ComparedRun
+from fedjob.results.report.comparison import Comparison
 from fedjob.results.report.estimate_text import format_heading
 from fedjob.results.report.estimates import arrange_rows, count_sample, describe_omitted, format_row
 from fedjob.results.report.tables import TextRow, TextTable, format_table
@@ -21,8 +22,9 @@ class ComparedEstimates:
     table: TextTable
 
 
-def compare_estimates(runs: Sequence[ComparedRun]) -> ComparedEstimates | None:
+def compare_estimates(comparison: Comparison) -> ComparedEstimates | None:
     """Return the estimates of the runs that have any; None if none has."""
+    runs = _label_by_settings(comparison)
     by_label = {run.label: run.outcome.estimates for run in runs if run.outcome.estimates}
     if not by_label:
         return None
@@ -40,6 +42,14 @@ def list_other_tables(runs: Sequence[ComparedRun]) -> list[TextTable]:
             if table.rows and not run.outcome.holds_coefficients(table):
                 found.append(replace(format_table(table), title=f"{table.title}: {run.label}"))
     return found
+
+
+def _label_by_settings(comparison: Comparison) -> Sequence[ComparedRun]:
+    """Return the runs with labels such as "siteEffects=true", if their settings tell them all apart."""
+    labels = [comparison.settings(run) for run in comparison.runs]
+    if not all(labels) or len(set(labels)) < len(labels):
+        return comparison.runs
+    return [replace(run, label=label) for run, label in zip(comparison.runs, labels, strict=True)]
 
 
 def _count_samples(models: Sequence[Estimates]) -> Iterator[TextRow]:

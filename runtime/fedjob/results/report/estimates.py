@@ -92,5 +92,6 @@ def name_omitted(estimates: Estimates) -> str:
     """Return every omitted site with its reason: "east, west (no events); north (too few rows)"."""
     by_reason: dict[str, list[str]] = {}
     for each in estimates.omitted:
-        by_reason.setdefault(each.message.rstrip(".") or each.reason, []).append(each.site)
+        why = each.cause.message if each.cause else each.message
+        by_reason.setdefault(why.rstrip(".") or each.reason, []).append(each.site)
     return "; ".join(f"{', '.join(sites)} ({reason})" for reason, sites in by_reason.items())

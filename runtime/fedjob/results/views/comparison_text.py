@@ -48,7 +48,7 @@ def _wrap(notes: Sequence[str], width: int) -> Iterator[str]:
 
 def _estimates(comparison: Comparison, width: int) -> Iterator[str]:
     """Yield the effects and p-values of each run, below its label and its model."""
-    compared = compare_estimates(comparison.runs)
+    compared = compare_estimates(comparison)
     if compared is None:
         return
     names, *columns = _list_columns(compared.table, width)

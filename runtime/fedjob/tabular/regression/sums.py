@@ -116,6 +116,10 @@ class Survey:
         most_events = math.inf if family == "Poisson" else self.rows
         return self.rows >= 1 and self.rows.is_integer() and (family == "Linear" or 0 <= self.events <= most_events)
 
+    def has_one_outcome(self, family: Family) -> bool:
+        """Return whether no row has an event, or every row of a binary outcome."""
+        return self.events == 0 or (self.events == self.rows and family != "Poisson")
+
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the products."""
         *counts, event_scores, sizes, products = vars(self).values()

@@ -14,7 +14,7 @@ from ....workflows.peers import ServerPeers
 from ...sums.cohort import Cohort
 from .coefficients import describe_empty_sites, summarize, tabulate
 from .differences import compare_sites
-from .disclosure import check_pooled_design, explain_unsafe_covariance
+from .disclosure import check_cells, check_pooled_design, explain_unsafe_covariance
 from .fitting import Fit, fit_model
 from .sample import ask_for_sample
 
@@ -46,17 +46,21 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions) -> 
     comparison = compare_sites(peers, cohort, sample, options)  # first, as it may explain why the fit fails
     if options.is_pooled:
         check_pooled_design(cohort, sample, options)
+    check_cells(sample, options)
     fit = fit_model(cohort, sample, options)
     withheld = explain_unsafe_covariance(cohort, sample, options)
 
     omitted = _report_omitted_sites(peers, cohort, fit)
     if empty := describe_empty_sites(sample, fit):
         peers.warn("PartialStatistics", f"{empty}; check that every site has the model's columns")
+    cautions = [each.message for each in comparison.differences] if comparison else []
     if _is_overdispersed(fit, options):
         what = f"{options.outcome!r} varies more than a Poisson model assumes, so the standard errors are too small"
-        peers.warn("Overdispersion", f"{what}; set spec.workflow.options.standardErrors to Robust")
-    table = tabulate(fit, sample, options, omitted)
-    estimates = summarize(table, fit, sample, options, omitted, withheld)
+        cautions.append(what)
+        if not options.standard_errors:
+            peers.warn("Overdispersion", f"{what}; set spec.workflow.options.standardErrors to Robust")
+    table = tabulate(fit, sample, options, omitted, cautions)
+    estimates = summarize(table, fit, sample, options, omitted, withheld, cautions)
     return Details(tables=(table,), comparison=comparison, estimates=estimates)
 
 
@@ -72,8 +76,8 @@ def _report_omitted_sites(peers: ServerPeers, cohort: Cohort, fit: Fit) -> tuple
 
 
 def _is_overdispersed(fit: Fit, options: RegressionOptions) -> bool:
-    """Return whether default standard errors rest on a Poisson variance that the deviance clearly contradicts."""
-    if options.family != "Poisson" or options.standard_errors or options.weights:
+    """Return whether the standard errors rest on a Poisson variance that the deviance clearly contradicts."""
+    if options.family != "Poisson" or options.is_robust or options.weights:
         return False
     freedom = fit.residual_freedom
     # The deviance of a Poisson count has a mean of at most 1.16, and a variance of about 2.

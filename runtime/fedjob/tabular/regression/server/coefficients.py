@@ -22,8 +22,13 @@ _RATIOS: Final = {"Logistic": "odds ratio", "Poisson": "rate ratio", "Cox": "haz
 _ABBREVIATIONS: Final = {"Logistic": "OR", "Poisson": "RR", "Cox": "HR"}
 
 
-def tabulate(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing]) -> Table:
-    """Return the estimates, standard errors, Wald intervals and ratios. omitted: the job's other sites."""
+def tabulate(
+    fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing], cautions: Sequence[str]
+) -> Table:
+    """Return the estimates, standard errors, Wald intervals and ratios.
+
+    omitted: the job's other sites. cautions: reasons to doubt the result, which must stay with it in every file.
+    """
     estimates = fit.coefficients
     errors = np.sqrt(np.maximum(fit.covariance.diagonal(), 0))
     with np.errstate(divide="ignore", invalid="ignore"):  # a perfect linear fit has no error
@@ -44,18 +49,24 @@ def tabulate(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequ
         title=f"{options.family} regression of {options.outcome}",
         columns={name: tuple(values.tolist()) for name, values in columns.items()},
         rows=fit.terms,
-        note=_write_note(fit, sample, options, omitted),
+        note=_write_note(fit, sample, options, omitted, cautions),
     )
 
 
 def summarize(
-    table: Table, fit: Fit, sample: Sample, options: RegressionOptions, omitted: tuple[Missing, ...], withheld: str
+    table: Table,
+    fit: Fit,
+    sample: Sample,
+    options: RegressionOptions,
+    omitted: tuple[Missing, ...],
+    withheld: str,
+    cautions: Sequence[str],
 ) -> Estimates:
     """Return the effects in a fit's table, with their references, the size of the sample and the covariance.
 
     withheld: why the whole covariance matrix must not be published, or "".
     """
-    sentences = [*_describe_method(options), describe_empty_sites(sample, fit)]
+    sentences = [_describe_cautions(cautions), *_describe_method(options), describe_empty_sites(sample, fit)]
     if incomplete := _describe_incomplete_rows(sample, options):
         sentences.append(f"Besides these rows, {incomplete}")
     covariance = (fit.covariance + fit.covariance.T) / 2
@@ -134,7 +145,16 @@ def _describe_incomplete_rows(sample: Sample, options: RegressionOptions) -> str
     return f"{shown} more lack a value{' or a positive weight' if options.weights else ''} and are left out"
 
 
-def _write_note(fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing]) -> str:
+def _describe_cautions(cautions: Sequence[str]) -> str:
+    if not cautions:
+        return ""
+    further = f" (and {plural(len(cautions) - 1, 'more warning')}; see the report)" if len(cautions) > 1 else ""
+    return f"Caution: {cautions[0]}{further}"
+
+
+def _write_note(
+    fit: Fit, sample: Sample, options: RegressionOptions, omitted: Sequence[Missing], cautions: Sequence[str]
+) -> str:
     rows = f"{count_text(fit.rows)} rows of {plural(len(fit.sites), 'site')}"
     if omitted:
         rows += f", without {names_text([each.site for each in omitted], 8)}"
@@ -148,7 +168,7 @@ def _write_note(fit: Fit, sample: Sample, options: RegressionOptions, omitted: S
     if references:
         sentences.append(f"Reference: {', '.join(references)}")
 
-    return _join([*sentences, _describe_deviance(fit, options)])
+    return _join([*sentences, _describe_deviance(fit, options), _describe_cautions(cautions)])
 
 
 def _describe_deviance(fit: Fit, options: RegressionOptions) -> str:

@@ -66,6 +66,8 @@ def _profile_columns(survey: Survey, sample: Sample, options: RegressionOptions)
             profiles |= comparison.profile_categories(predictor.name, predictor.categories, counts, rows)
     if options.has_binary_outcome:
         profiles[options.outcome] = comparison.profile_indicator(round(survey.events), rows)
+    if options.site_effects and options.family != "Linear" and survey.has_one_outcome(options.family):
+        del profiles[options.outcome]  # the fit omits this site, and says so
     return profiles
 
 

@@ -7,12 +7,14 @@ from dataclasses import dataclass
 
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.regression import RegressionOptions
+from ....base.text.formatting import names_text
 from ....errors import JobFailed
 from ....tensors.tree import Block
 from ...sums.cohort import Cohort
 from .. import covariance, leverage
 from ..sums import count_triangle, unpack_triangle
 from ..tasks import Request, Subject
+from .cells import find_small_cell
 from .sample import Sample
 
 
@@ -34,6 +36,17 @@ def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptio
         what = f"at all sites together, {leverage.describe_isolation(isolating, min_count)}"
         remedy = "add sites" if isolating == [options.outcome] else "use fewer terms, merge rare categories"
         raise _refuse(what, f"{remedy}, or check for mistyped values")
+
+
+def check_cells(sample: Sample, options: RegressionOptions) -> None:
+    """Raise JobFailed if the result would give a small cell of the outcome. A Cox model gives no counts."""
+    if sample.survey is None or options.family == "Cox":
+        return
+    if terms := find_small_cell(sample.survey.products, sample.centres, sample.terms, options):
+        category = f"a category of {names_text([repr(term) for term in terms], 6)}"
+        few = f"fewer than {options.strictest_count} rows of all sites"
+        what = f"within {category}, {options.outcome!r} sets {few} apart"
+        raise _refuse(what, "merge rare categories, use fewer terms, or add sites")
 
 
 def explain_unsafe_covariance(cohort: Cohort, sample: Sample, options: RegressionOptions) -> str:

@@ -10,7 +10,7 @@ from typing import Final
 
 import numpy as np
 
-from ....api.v1alpha1.workflows.regression import LEAST_COUNT
+from ....api.v1alpha1.workflows.regression import LEAST_COUNT, RegressionOptions
 from ....tensors.tree import Block
 from .. import covariance, leverage
 from ..sums import score_correlations
@@ -24,7 +24,7 @@ def check_disclosure(design: Design) -> None:
     least = leverage.ROWS_PER_PARAMETER * design.parameters
     if design.rows < least:
         what = f"this site has fewer than {least} complete rows for {design.parameters} coefficients"
-        raise _refuse(what, "use fewer predictors")
+        raise _refuse(design.options, what, "use fewer predictors")
     _check_columns(design)
     _check_combinations(design)
 
@@ -50,7 +50,7 @@ def _check_columns(design: Design) -> None:
     for name, smallest in _count_smallest_groups(design):
         if 0 < smallest < least:
             remedy = "" if name == options.outcome else "merge its rare values, or fit the model without it"
-            raise _refuse(f"the column {name!r} sets fewer than {least} rows apart", remedy)
+            raise _refuse(options, f"the column {name!r} sets fewer than {least} rows apart", remedy)
 
 
 def _count_smallest_groups(design: Design) -> Iterator[tuple[str, float]]:
@@ -89,9 +89,10 @@ def _check_combinations(design: Design) -> None:
     for rows in checked:
         if isolating := leverage.check_site(rows, names[: len(rows.columns)]):
             remedy = "use fewer terms, merge rare categories, check for mistyped values"
-            raise _refuse(leverage.describe_isolation(isolating, min_count), remedy)
+            raise _refuse(options, leverage.describe_isolation(isolating, min_count), remedy)
 
 
-def _refuse(what: str, remedy: str) -> ValueError:
-    remedies = f"{remedy}, or {_POOL}" if remedy else _POOL
+def _refuse(options: RegressionOptions, what: str, remedy: str) -> ValueError:
+    pool = f"remove siteEffects and {_POOL}" if options.site_effects else _POOL
+    remedies = f"{remedy}, or {pool}" if remedy else pool
     return ValueError(f"{what}, so its sums could disclose them; {remedies}")

@@ -265,7 +265,7 @@ def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Se
     if _LACKS_SITES in texts:
         yield f"{_LACKS_SITES} marks a figure that leaves out a site or group, whose values are suppressed or absent."
     if hiding := [site for site, answer in answers.items() if answer and _has_suppressed(answer)]:
-        yield f"Small cells are suppressed at {names_text(hiding)}."
+        yield f"Small cells are suppressed at {names_text(hiding)}. With thresholds: Pooled, only small pooled cells are."
     if absent := [site for site, answer in answers.items() if not answer]:
         yield f"No rows of {names_text(absent)} are included."
     if ungrouped := describe_ungrouped(options, answers):
