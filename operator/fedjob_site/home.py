@@ -28,6 +28,7 @@ from .store.database import Database
 NAMESPACE: Final = "fedjob"  # of all objects in the store
 HOME_VARIABLE: Final = "FEDJOB_SITE_HOME"
 DEFAULT_NAME: Final = "fedjob-site"
+_CONFIRMED_FILE: Final = "settings-in-force"
 
 
 def find_default_home() -> Path:
@@ -94,6 +95,23 @@ class Home:
         """Return the settings in force. Raises ConfigError, JobFileError and OSError."""
         self._require_site()
         return config.parse(self.config_file.read_text(encoding="utf-8"), str(self.config_file), self.path)
+
+    def identify_settings(self) -> str:
+        """Return a text that changes whenever the settings are stored. Raises OSError."""
+        found = self.config_file.stat()
+        return f"{found.st_ino} {found.st_mtime_ns}"
+
+    def confirm_settings(self, version: str) -> None:
+        """Record that the service has put these settings in force."""
+        with contextlib.suppress(OSError):  # a full disk must not stop the service
+            (self.path / _CONFIRMED_FILE).write_text(version, encoding="utf-8")
+
+    def has_confirmed_settings(self) -> bool:
+        """Return whether the service has put the stored settings in force."""
+        try:
+            return (self.path / _CONFIRMED_FILE).read_text(encoding="utf-8") == self.identify_settings()
+        except FileNotFoundError:
+            return False
 
     def lock(self) -> int | None:
         """Take the service's lock, and return its descriptor; None if another process has it. Raises OSError."""

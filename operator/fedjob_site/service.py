@@ -101,10 +101,11 @@ async def _serve(home: Home, database: Database) -> bool:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    settings_version = _identify_settings(home)
+    settings_version = home.identify_settings()
     config = home.read_config()
     os.environ.update(config.file.environment)
     site_policy.store(database, config.policy)
+    home.confirm_settings(settings_version)
     engine = choose_engine(config)
     machine = _assemble_machine(config, home, database, engine)
     machine.data.survey()
@@ -123,7 +124,7 @@ async def _serve(home: Home, database: Database) -> bool:
 
     async def watch_settings() -> None:
         nonlocal has_new_settings
-        while _identify_settings(home) == settings_version:
+        while home.identify_settings() == settings_version:
             await asyncio.sleep(_LOOK_SECONDS)
         has_new_settings = not stop.is_set()
         stop.set()
@@ -177,11 +178,6 @@ def _describe_settings(config: Config, home: Home, abilities: Abilities) -> Sett
         job_pods=JobPods(security={}),
         containers=Containers(TERMINATION_FILE, RELAY_SOCKET, abilities.find_obstacles),
     )
-
-
-def _identify_settings(home: Home) -> tuple[int, int]:
-    found = home.config_file.stat()
-    return found.st_ino, found.st_mtime_ns
 
 
 def _describe_disconnection(hub: HubLink) -> str:

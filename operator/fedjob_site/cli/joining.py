@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NoReturn
@@ -37,6 +38,7 @@ from . import console, first_settings, loading, rehearsal
 from .approvals import find_account, write_command
 
 _EXIT_FAILED: Final = 1
+_CONFIRM_SECONDS: Final = 30.0
 _CODE_START: Final = "fedjob1."
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 _NO_ROUTE: Final = ("HubUnreachable", "ProxyRefused")
@@ -131,10 +133,26 @@ def apply(home: Home, policy: Path, queue_seconds: float) -> int:
         text, config = _read_settings(policy, home)
         if not _passes_checks(text, config, home, queue_seconds):
             return _EXIT_FAILED
+        is_running = home.has_service()
         _store_settings(home, database, text, config)
-    when = "the service puts them in force now" if home.has_service() else "they apply once the service runs"
-    say(f"stored the settings; {when}")
+    if not is_running:
+        say("stored the settings; they apply once the service runs")
+    elif _await_confirmation(home):
+        say("the settings are in force")
+    else:
+        check = write_command(home, "status")
+        say(f"warning: the settings are stored, but the service has not read them yet; run: {check}", err=True)
     return 0
+
+
+def _await_confirmation(home: Home) -> bool:
+    """Wait until the service has started over, so that no job that arrives afterwards meets the old policy."""
+    deadline = time.monotonic() + _CONFIRM_SECONDS
+    while not home.has_confirmed_settings():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.1)
+    return True
 
 
 def _read_code(given: str) -> str:
