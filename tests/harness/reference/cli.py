@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -28,6 +29,8 @@ _SITE_INTRODUCTION = """\
 Every command of a [site on one machine](../guides/site-admin/one-machine.md). Run them under the site's account.
 [Exit codes](exit-codes.md#fedjob-site) has a section on them.
 """
+_TABLE_HEAD = "| Argument or option | Meaning |\n|---|---|"
+_LEAST_SHARING = 4  # commands that have an option which the page explains only once
 
 
 def page() -> str:
@@ -49,7 +52,12 @@ def _describe(program: str, app: typer.Typer, introduction: str) -> str:
     commands = dict(leaves(program, typer.main.get_command(app)))
     rows = (f"| [`{path}`](#{path.replace(' ', '-')}) | {summary(each.help)} |" for path, each in commands.items())
     table = "\n".join(["| Command | What it does |", "|---|---|", *rows])
-    return "\n".join([introduction, table, *(_section(*each) for each in commands.items())]) + "\n"
+    counts = Counter(row for each in commands.values() for row in _list_rows(each))
+    frequent = [row for row, count in counts.most_common() if count >= _LEAST_SHARING and row.startswith("| `-")]
+    usual = {row.split(" | ")[0]: row for row in reversed(frequent)}  # an option's most frequent meaning
+    common = [row for row in frequent if row in usual.values()]
+    shared = "\n".join(["\n## Common options\n", _TABLE_HEAD, *common])
+    return "\n".join([introduction, table, shared, *(_section(*each, common) for each in commands.items())]) + "\n"
 
 
 def leaves(path: str, command: Any) -> Iterator[tuple[str, Any]]:
@@ -62,14 +70,24 @@ def leaves(path: str, command: Any) -> Iterator[tuple[str, Any]]:
             yield from leaves(f"{path} {name}", command.commands[name])
 
 
-def _section(path: str, command: Any) -> str:
+def _list_rows(command: Any) -> dict[str, Any]:
+    """Return a command's parameters by their table rows, the arguments first."""
+    shown = [each for each in command.params if not each.hidden]
+    shown.sort(key=lambda each: each.param_type_name != "argument")
+    return {f"| {_spellings(each)} | {_meaning(each)} |": each for each in shown}
+
+
+def _section(path: str, command: Any, common: list[str]) -> str:
     parameters = [each for each in command.params if not each.hidden]
     arguments = [each for each in parameters if each.param_type_name == "argument"]
     usage = [path, *(_value(each) if each.required else f"[{_value(each)}]" for each in arguments)]
     usage += ["[OPTIONS]"] * (len(parameters) > len(arguments))
-    rows = [f"| {_spellings(each)} | {_meaning(each)} |" for each in (*arguments, *parameters)]
-    table = "\n".join(["| Argument or option | Meaning |", "|---|---|", *dict.fromkeys(rows)]) if rows else ""
-    blocks = (f"\n## `{path}`", f"```text\n{' '.join(usage)}\n```", markdown(command.help), table)
+    rows = _list_rows(command)
+    own = [row for row in rows if row not in common]
+    table = "\n".join([_TABLE_HEAD, *own]) if own else ""
+    flags = ", ".join(f"`{max(each.opts, key=len)}`" for row, each in rows.items() if row in common)
+    shared = f"[Common options](#common-options): {flags}." if flags else ""
+    blocks = (f"\n## `{path}`", f"```text\n{' '.join(usage)}\n```", markdown(command.help), table, shared)
     return "\n\n".join(filter(None, blocks))
 
 
