@@ -61,10 +61,11 @@ def test_the_loop_and_the_job_of_the_page_make_a_model(tmp_path: Path) -> None:
 
 def test_the_readme_starts_with_its_commands() -> None:
     first_screen = "\n".join(README.splitlines()[:30])
-    assert [command for command in ("make demo", "make test", "pip install ") if command not in first_screen] == []
+    positions = [first_screen.index(command) for command in ("make demo", "make test", "helm install", "kubectl apply")]
+    assert positions == sorted(positions)
 
 
-def test_the_readme_starts_with_the_tested_commands_of_the_quickstart() -> None:
+def test_the_readme_has_the_tested_commands_of_the_quickstart() -> None:
     quickstart = (ROOT / "docs/getting-started/first-job.md").read_text("utf-8")
     commands = re.sub(r"pip install .*\n", "", block("sh", "pip install "))
     assert commands == re.findall(r"^```sh\n(.*?)^```$", quickstart, re.M | re.S)[0]

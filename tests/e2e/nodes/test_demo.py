@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import subprocess
 
 import pytest
@@ -40,6 +41,16 @@ def test_the_demo_creates_a_cluster_and_removes_it(binaries, expected, tmp_path)
         make("cluster-demo-down", tmp_path)
     assert digest(tmp_path) == expected
     assert "fedjobdemo" not in clusters.names()
+
+
+def test_the_commands_of_the_readme_train_on_an_empty_cluster(binaries, images, expected):
+    [commands] = re.findall(r"(?s)```sh\n(helm install .*?)```", (ROOT / "README.md").read_text())
+    with clusters.running(f"{NAME[:7]}-r", binaries) as own:
+        for archive in images.archives_of("operator", "server", "examples"):
+            own.import_image(archive)
+        environment = {**os.environ, "KUBECONFIG": str(own.kubeconfig), "PATH": f"{binaries}:{os.environ['PATH']}"}
+        subprocess.run(["bash", "-ec", commands], cwd=ROOT, env=environment, check=True)
+        assert job_fixture.Submitted(own, "mnist", "default").model() == expected
 
 
 @pytest.mark.full
