@@ -16,14 +16,21 @@ from .images import Images
 _TYPE = "application/vnd.oci.image"
 
 
-def write(images: Images, release: str, folder: Path, role: str = "runtime") -> tuple[str, Path]:
-    """Return the image's name and its archive, for nodes that have the other layers from the image of this role."""
-    name = f"{getattr(images, role).rpartition(':')[0]}:{release}"
+def write(
+    images: Images, release: str, folder: Path, role: str = "runtime", *, tag: str = "", is_whole: bool = False
+) -> tuple[str, Path]:
+    """Return the image's name and its archive. tag: default: the release's commit.
+
+    Unless it is whole, the archive is for nodes that have the other layers from the image of this role.
+    """
+    name = f"{getattr(images, role).rpartition(':')[0]}:{tag or release}"
     [runtime] = images.archives_of(role)
+    files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
     with tarfile.open(runtime) as tar:
         manifest = _blob(tar, _read(tar, "index.json")["manifests"][0])
         configuration = _blob(tar, manifest["config"])
-    files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
+        if is_whole:
+            files |= {path: tar.extractfile(path).read() for path in map(_locate, manifest["layers"])}
 
     def add(content: bytes, kind: str) -> dict[str, Any]:
         digest = hashlib.sha256(content).hexdigest()
@@ -53,15 +60,20 @@ def _packages(images: Images) -> str:
 
 
 def _layer(source: Path, packages: str) -> bytes:
-    package, buffer = source / "runtime" / "fedjob", io.BytesIO()
-    (package / ".wh..wh..opq").touch()  # hides what the layers below have in this folder
+    buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
-        tar.add(package, f"{packages}/fedjob")
+        for package in (source / "runtime" / "fedjob", source / "operator" / "fedjob_operator"):
+            (package / ".wh..wh..opq").touch()  # hides what the layers below have in this folder
+            tar.add(package, f"{packages}/{package.name}")
     return buffer.getvalue()
 
 
 def _blob(tar: tarfile.TarFile, descriptor: Any) -> Any:
-    return _read(tar, f"blobs/{descriptor['digest'].replace(':', '/')}")
+    return _read(tar, _locate(descriptor))
+
+
+def _locate(descriptor: Any) -> str:
+    return f"blobs/{descriptor['digest'].replace(':', '/')}"
 
 
 def _read(tar: tarfile.TarFile, path: str) -> Any:
