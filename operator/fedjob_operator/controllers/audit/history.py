@@ -24,7 +24,8 @@ def find_decision(job: StoredJob, seen: ObservedSite, now: datetime, stored: Ite
     if before == job.condition("Accepted") and before.get("status") == "True":  # earlier, as before an upgrade
         now = moment(before.get("lastTransitionTime")) or now
     try:
-        return history.describe_decision(job, now, stored) if job.is_judged else None
+        withdrawal = seen.studies.find_withdrawal(job) if seen.studies else None
+        return history.describe_decision(job, now, stored, withdrawal) if job.is_judged else None
     except UnreadableError:  # from a newer hub; it does not run
         return None
 

@@ -102,9 +102,14 @@ def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:
     if job.decision is not None and not recorded.full:
         mark = _mark({name: value for name, value in job.decision.items() if name not in _NO_NEWS})
         if record.decision != mark:
+            # The run was stopped under the last decision, and has ended unseen; it is about to start again.
+            if record.run and record.open_run in {runs.starts, runs.awaited} - {0}:
+                ended = {**record.run, "reason": runs.otherwise}
+                recorded.jobs[key] = record = record._replace(run=None)
+                yield News("end", ended)
             recorded.jobs[key] = record = record._replace(decision=mark)
             yield News("decision", {**job.identity, **job.decision})
-    if record.run and record.open_run not in {runs.starts, runs.active, runs.awaited} - {0}:
+    if record.run and record.open_run not in {runs.starts, runs.active, runs.awaited, runs.stopping} - {0}:
         ended = {**record.run, **runs.ends.get(record.open_run, {"reason": runs.otherwise})}
         recorded.jobs[key] = record = record._replace(run=None)
         yield News("end", ended)

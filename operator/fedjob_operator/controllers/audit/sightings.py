@@ -66,7 +66,8 @@ class Runs:
     """The runs of a script, once a plan is executed.
 
     starts: the run whose Job the plan creates. active: the run that has a Job and goes on. awaited: the run that has
-    had no Job yet, and waits for one. Each is 0 if there is none.
+    had no Job yet, and waits for one. stopping: the run whose script may still send, although its Job is being deleted.
+    Each is 0 if there is none.
     ends: how the runs ended that have a Job. otherwise: why any other has ended.
     anchor: the latest run that has left the head of its client's chain, and that head.
     """
@@ -74,6 +75,7 @@ class Runs:
     starts: int = 0
     active: int = 0
     awaited: int = 0
+    stopping: int = 0
     ends: Mapping[int, Facts] = field(default_factory=dict)
     otherwise: str = ""
     anchor: tuple[int, Head] | None = None
@@ -234,6 +236,7 @@ def _runs(seen: ObservedSite, plan: Plan) -> Runs:
         starts=run if plan.create else 0,
         active=run if _continues(seen, plan, run) else 0,
         awaited=run if is_awaited else 0,
+        stopping=run if why_stopped and _is_alive(seen, run) else 0,
         ends={job.run: _end(seen, job) for job in seen.jobs if job.finished},
         otherwise=why_stopped or _REPLACED,
         anchor=_find_anchor(seen),
@@ -243,6 +246,10 @@ def _runs(seen: ObservedSite, plan: Plan) -> Runs:
 def _has_begun(seen: ObservedSite, run: int) -> bool:
     """Return whether a Job or a pod of the run is known."""
     return any(job.run == run for job in seen.jobs) or any(pod.run == run for pod in seen.pods)
+
+
+def _is_alive(seen: ObservedSite, run: int) -> bool:
+    return any(pod.run == run and pod.phase == "Running" and pod.exit_code is None for pod in seen.pods)
 
 
 def _continues(seen: ObservedSite, plan: Plan, run: int) -> bool:

@@ -44,7 +44,7 @@ def apply_approvals(seen: ObservedSite, spec: SiteJobSpec, decision: Decision, n
     for approval in approvals:
         if not approval.explain_closure(now):
             return Coverage(decision, counting=seen.studies.count(approval, job))
-    message = f"{decision.verdict.message}; the study's approval {one_line(approvals[-1].explain_closure(now), 400)}"
+    message = f"the study's approval {one_line(approvals[-1].explain_closure(now), 400)}; {decision.verdict.message}"
     return Coverage(replace(decision, verdict=decision.verdict._replace(message=message)))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime
 from typing import Any, Final
@@ -23,10 +23,16 @@ _MOST_NAME_CHARACTERS: Final = 32
 _MOST_STUDY_CHARACTERS: Final = 80
 
 
-def render_list(summaries: Sequence[Summary], now: datetime, group_sizes: Mapping[str, int] | None = None) -> str:
+def render_list(
+    summaries: Sequence[Summary],
+    now: datetime,
+    group_sizes: Mapping[str, int] | None = None,
+    withdrawn: Collection[str] = (),
+) -> str:
     """Return a row for each job. The submitter comes last, where its text cannot pass for another column.
 
-    group_sizes: the number of waiting jobs that a SiteJob stands for, by its name.
+    group_sizes: the number of waiting jobs that a SiteJob stands for, by its name. withdrawn: the SiteJobs whose study
+    has lost its approval.
     """
     has_namesakes = len({each.job for each in summaries}) < len(summaries)
     rows = [["JOB", "SITEJOB", "SITE", "STATE", "AGE", "WORKFLOW", "DATA", "COST", "SUBMITTER"]]
@@ -34,7 +40,8 @@ def render_list(summaries: Sequence[Summary], now: datetime, group_sizes: Mappin
         age = _format_age(max(int((now - each.created).total_seconds()), 0))
         what = [each.workflow, each.data_name or "-", _describe_cost(each)]
         size = (group_sizes or {}).get(each.site_job)
-        state = _name_state(each) + (f" (study, {plural(size, 'job')})" if size else "")
+        kind = "withdrawn study" if each.site_job in withdrawn else "study"
+        state = _name_state(each) + (f" ({kind}, {plural(size, 'job')})" if size else "")
         rows.append([each.job, each.site_job, each.site, state, age, *what, _name_submitter(each.submitter)])
     if not has_namesakes:
         rows = [[job, *rest] for job, _, *rest in rows]
@@ -60,6 +67,13 @@ def render_history(records: Sequence[Record]) -> str:
         ]
         rows.append([f"{each.time:%Y-%m-%d %H:%M}", reveal(each.job), each.decision, each.name, *texts])
     return table.text(rows)
+
+
+def describe_decision(record: Record) -> str:
+    """Return a record's decision, with the person and their reason."""
+    who = f" by {_quote(record.by)}" if record.by else ""
+    why = f"; reason: {_quote(record.reason, len(record.reason))}" if record.reason else ""
+    return f"Decision: {record.decision}{who}{why}"
 
 
 def _quote(text: str, most: int = _MOST_NAME_CHARACTERS) -> str:

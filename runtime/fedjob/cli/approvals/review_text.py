@@ -75,6 +75,8 @@ def _add_job(page: Page, review: Review) -> None:
     page.add_heading("Job")
     page.add_row("Name", f"{review.job} of the hub {review.hub}")
     page.add_rows("State", list(_describe_state(page, review.state)))
+    if review.study_approval is not None and review.study_approval.earlier:
+        page.add_row("EARLIER", f"the last approval of this study {review.study_approval.earlier}")
     if review.why_policy_unknown:
         page.add_row("Policy", f"UNKNOWN: {review.why_policy_unknown}")
     page.add_row("Submitter", _describe_submitter(page, review.submitter))

@@ -24,7 +24,7 @@ from ...trust.approvals.state import NEEDS_APPROVAL
 from ...trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ..cluster.runner import refuse
 from ..options import Output
-from .list_text import render_history, render_list, render_studies, to_document
+from .list_text import describe_decision, render_history, render_list, render_studies, to_document
 from .page import Page
 from .review_text import render_review
 from .study_text import add_terms
@@ -40,6 +40,7 @@ class _Listing:
 
     where: see `Site.where`. unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
     other clusters, for which the namespace has the hub's copies. studies: the approvals in force. groups: see `group_by_study`.
+    withdrawn: the groups with a job whose approval was withdrawn.
     """
 
     where: str
@@ -51,6 +52,7 @@ class _Listing:
     remote_sites: set[str] = field(default_factory=set)
     studies: list[Terms] = field(default_factory=list)
     groups: dict[str, list[StoredJob]] = field(default_factory=dict)
+    withdrawn: set[str] = field(default_factory=set)
 
 
 def show_list(place: Place, output: Output, *, everything: bool) -> None:
@@ -64,7 +66,7 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
         followers = {job.name for _, *others in listing.groups.values() for job in others}
         rows = [each for each in summaries if each.site_job not in followers]
         sizes = {name: len(jobs) for name, jobs in listing.groups.items()}
-        tables = [render_list(rows, listing.now, sizes)] if rows else []
+        tables = [render_list(rows, listing.now, sizes, listing.withdrawn)] if rows else []
         tables += [render_studies(listing.studies)] if listing.studies else []
         say("\n\n".join(tables))
     _print_notes(listing, place, everything=everything)
@@ -88,6 +90,7 @@ async def _read_listing(site: Site, *, everything: bool) -> _Listing:
     register = await site.read_studies()
     listing.studies = list_in_force(register, policy.spec, listing.now)
     listing.groups = group_by_study(scoped, policy.spec, register, listing.now)
+    listing.withdrawn = {name for name, jobs in listing.groups.items() if any(map(register.find_withdrawal, jobs))}
     return listing
 
 
@@ -139,6 +142,7 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     print_review(found, is_full=is_full, err=False)
     if record is not None:
         say(f"\nThis is the site's record of {record.time:%Y-%m-%d %H:%M} UTC, under the policy of that time.")
+        say(describe_decision(record))
         return
     decided_on = (found.job, "--digest", found.digest)
     commands = []

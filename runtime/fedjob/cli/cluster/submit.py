@@ -38,6 +38,8 @@ async def submit_one(cluster: Connection, submission: Submission, *, resume: boo
 async def submit_all(cluster: Connection, submissions: Sequence[Submission], *, resume: bool, watch: bool) -> int:
     """Submit a series and print the next commands. Return 1 if a job has failed, else 0."""
     jobs = await submit_series(cluster, submissions, resume=resume)
+    if not resume:
+        say(f"code   {code_text(submissions[0].document)}")
     failed = []
     for job in jobs:
         is_watched = watch and verdict(job) is None

@@ -102,7 +102,10 @@ async def find_job(site: Site, name: str, digest: str | None = None) -> StoredJo
             "cluster with --context and its namespace with -n"
         )
     await site.require_site(await site.get_policy())
-    raise ClusterError(f"no job {name} at the site {site.where}; list its jobs with: {site.write_listing_command()}")
+    listing = f"list its jobs with: {site.write_listing_command()}"
+    members = [job.job async for job in site.list_jobs() if job.has_scope and f"/{name}-" in job.job]
+    remedy = f"to decide on a series, name one of its jobs, such as {min(members)}" if members else listing
+    raise ClusterError(f"no job {name} at the site {site.where}; {remedy}")
 
 
 def _list_namesakes(name: str, jobs: Sequence[StoredJob]) -> str:

@@ -23,7 +23,8 @@ from ...api.v1alpha1.names import CHILD_PREFIX, DENIAL_REASON_ANNOTATION, GROUP
 from ...base.text.formatting import version_text
 from ..policy import last_words
 from .changes import measure_likeness
-from .state import ACCEPTED, read_decision
+from .register import Withdrawal
+from .state import ACCEPTED, NEEDS_APPROVAL, read_decision
 from .stored import Raw, StoredJob, StoredPolicy, UnreadableError, read_policy
 
 VERSION: Final = 1
@@ -31,16 +32,16 @@ PREFIX: Final = f"{CHILD_PREFIX}history."  # no child of a job has a dot in its 
 LABEL: Final = f"{GROUP}/history"  # its value is the decision
 INDEX_ANNOTATION: Final = f"{GROUP}/history-index"
 DATA_KEY: Final = "record.json.gz"
-BY_A_PERSON: Final = ("Approved", "Denied")
+BY_A_PERSON: Final = ("Approved", "Denied", "Withdrawn")
 _REFUSALS: Final = ("Refused", "DataNotFound")
 _INDEXED_CHARACTERS: Final = 500  # of the purpose
 _MOST_JSON_BYTES: Final = 8 * 2**20
 
-Decision = Literal["Approved", "Denied", "Allowed", "Refused"]
+Decision = Literal["Approved", "Denied", "Withdrawn", "Allowed", "Refused"]
 
 
 class Record(BaseModel):
-    """The index entry of a decision. job: NAMESPACE/NAME at the hub. by: the person. reason: for a denial."""
+    """The index entry of a decision. job: NAMESPACE/NAME at the hub. by, reason: of a person."""
 
     model_config = ConfigDict(frozen=True, alias_generator=to_camel, validate_by_name=True, serialize_by_alias=True)
 
@@ -77,10 +78,12 @@ class History:
     gaps: tuple[str, ...] = ()
 
 
-def describe_decision(job: StoredJob, now: datetime, stored: Iterable[str] = ()) -> Record | None:
+def describe_decision(
+    job: StoredJob, now: datetime, stored: Iterable[str] = (), withdrawal: Withdrawal | None = None
+) -> Record | None:
     """Return the index entry for a judged SiteJob, None while nothing is decided. Raises UnreadableError.
 
-    stored: the names of the present records.
+    stored: the names of the present records. withdrawal: of the study under which the job was approved.
     """
     accepted, decided = job.condition("Accepted"), read_decision(job)
     decision: Decision
@@ -91,6 +94,8 @@ def describe_decision(job: StoredJob, now: datetime, stored: Iterable[str] = ())
         decision = "Allowed"
     elif accepted.get("reason") in _REFUSALS:
         decision = "Refused"
+    elif withdrawal is not None and accepted.get("reason") == NEEDS_APPROVAL:
+        decision, by, reason = "Withdrawn", withdrawal.by, withdrawal.reason
     else:
         return None
     identity = hashlib.sha256(json.dumps([decision, by, reason]).encode()).hexdigest()

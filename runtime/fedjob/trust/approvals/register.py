@@ -114,6 +114,11 @@ class Register:
         of_submitter = (each for each in self.approvals if (each.submitter, each.issuer) == (submitter, issuer))
         return [each for each in of_submitter if each.spec and scope.covers(each.spec, job)]
 
+    def find_withdrawal(self, job: StoredJob) -> Withdrawal | None:
+        """Return the withdrawal of the last approval that has counted a job, if there is one."""
+        counting = [each for each in self.approvals if mark(job) in each.jobs]
+        return counting[-1].withdrawal if counting else None
+
     def add(self, approval: StudyApproval) -> Register | None:
         """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""
         approvals = [*self.approvals, approval]

@@ -46,7 +46,8 @@ def change_policy(world: Any, **fields: Any) -> Any:
     return world.put(names.SITE_POLICY, "team-a", "default", spec={**spec, **fields})
 
 
-def test_every_run_has_one_start_and_one_end(world: Any) -> None:
+@pytest.mark.parametrize("reason", ["SiteSuspended", "Replaced"], ids=["an exit that is seen", "an unseen exit"])
+def test_every_run_has_one_start_and_one_end(world: Any, reason: str) -> None:
     entries = recording(world)
     change_policy(world, audit={"claim": "logs"})
     key = world.submit(sites=[{"name": "a"}], failurePolicy={"onQuorumLost": "Wait"})
@@ -55,7 +56,10 @@ def test_every_run_has_one_start_and_one_end(world: Any) -> None:
     world.next_run(timedelta(seconds=30))
     change_policy(world, suspend=True)
     world.settle()
+    assert told(entries)[-1] == "decision SiteSuspended"  # the script can still send
     world.orphans_die()
+    if reason == "SiteSuspended":
+        world.settle()
     change_policy(world, suspend=False)
     world.up(key)
     last = chain.following(chain.Head("client/a/u/1"), world.now, "end", {})
@@ -63,7 +67,7 @@ def test_every_run_has_one_start_and_one_end(world: Any) -> None:
     world.settle()
     assert told(entries) == [
         "decision Accepted", "start 1", "end 1 Failed", "release 1 Restarting", "start 2", "decision SiteSuspended",
-        "end 2 SiteSuspended", "decision Accepted", "start 2", "end 2 Succeeded", "anchor 2",
+        f"end 2 {reason}", "decision Accepted", "start 2", "end 2 Succeeded", "anchor 2",
     ]  # fmt: skip
     assert (entries[0].facts["rule"], entries[1].facts["claim"], entries[2].facts["exitCode"]) == ("all", "logs", 3)
     assert entries[-1].facts["head"] == vars(last.head)

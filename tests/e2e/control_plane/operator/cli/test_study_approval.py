@@ -62,8 +62,17 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
     assert submit_fold(site, "fourth", "3") == "NeedsApproval"
     assert "is used up" in accepted(site.site_job("fourth"))["message"]
 
+    def list_ended():
+        entries = map(json.loads, site.run("audit", "show", "-o", "json", token=ADMIN).stdout.splitlines())
+        return {each["job"] for each in entries if each["event"] == "end"} - {"third"}
+
     site.run("deny", study, "--reason=no consent", "--yes", PATIENT)
+    assert "(withdrawn study, " in site.run("approvals").stdout
+    assert not list_ended()  # the scripts can still send
     until("the pods to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
+    until("the log to have their ends", lambda: list_ended() == {"first", "second"})
+    last, _ = json.loads(site.run("approvals", "--history", "first", "-o", "json").stdout)["records"]
+    assert (last["decision"], last["by"], last["reason"]) == ("Withdrawn", "limited", "no consent")
     assert "withdrawn by limited; reason: no consent" in accepted(site.site_job("first"))["message"]
     entries = map(json.loads, site.run("audit", "show", "-o", "json", token=ADMIN).stdout.splitlines())
     of_study = [(each.get("job", each["reason"]), each["approver"]) for each in entries if each.get("study") == study]
