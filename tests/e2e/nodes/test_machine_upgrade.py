@@ -166,7 +166,7 @@ def test_the_model_keeps_its_bytes_and_no_script_restarts(hub_cluster, far, mach
     assert job.restarts(names.CLIENT) == 0
     assert [machine.count_starts(job, number) for number in range(4)] == [1, 1, 1, 1]
     assert "intact" in machine.run("audit", "verify")
-    assert "intact" in far.paste(far.cluster, clone, "fedjob audit verify -n fedjob")
+    assert "intact" in far.paste(far.cluster, clone, "fedjob audit verify -n fedjob 2>&1")
 
     later = job_fixture.submit(hub_cluster, describe("later", 6))
     approve(later, far, machine, clone)
