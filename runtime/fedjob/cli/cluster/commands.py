@@ -471,6 +471,9 @@ def download(
 
 def cancel(
     name: JobName,
+    others: Annotated[
+        list[str] | None, typer.Argument(metavar="MORE...", help="Further jobs, such as those of a series.")
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     namespace: Namespace = None,
     context: Context = None,
@@ -482,16 +485,19 @@ def cancel(
     """
     if not yes and not sys.stdin.isatty():
         refuse("no terminal to ask for confirmation; to delete the job without it, use --yes")
+    names = [name, *(others or ())]
 
     async def work(cluster: Connection) -> int:
         from ...cluster.control.lifecycle import delete, describe_loss
         from ...cluster.jobs import find
 
-        job = await find(cluster, name)
-        if not (yes or confirmed(f"{describe_loss(job)}\nDelete it?")):
-            say(f"{name} was not deleted", err=True)
-            return EXIT_USAGE
-        await delete(cluster, job)
+        jobs = {each: await find(cluster, each) for each in names}  # first, so that a typo deletes nothing
+        for each, job in jobs.items():
+            if not (yes or confirmed(f"{describe_loss(job)}\nDelete it?")):
+                say(f"{each} was not deleted", err=True)
+                return EXIT_USAGE
+            await delete(cluster, job)
         return 0
 
-    on_cluster(kubeconfig, context, namespace, work, needs=needs.job(name, "delete"))
+    rights = [right for each in names for right in needs.job(each, "delete")]
+    on_cluster(kubeconfig, context, namespace, work, needs=rights)

@@ -57,6 +57,7 @@ def test_a_job_is_submitted_shown_suspended_resumed_and_cancelled(
     assert scientist.get(names.FEDERATED_JOB, namespace, "digits")["spec"]["suspend"] is False
 
     fedjob("cancel", "digits", code=2)  # no terminal for the confirmation
+    fedjob("cancel", "digits", "typo", "--yes", code=3)  # deletes neither
     assert "deleted" in fedjob("cancel", "digits", "--yes").stdout
     assert scientist.get(names.FEDERATED_JOB, namespace, "digits") is None
 
