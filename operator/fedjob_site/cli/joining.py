@@ -115,7 +115,9 @@ def _print_steps(
 ) -> None:
     steps = list(first_steps)
     if key:
-        steps.append(f"Send this line to the hub's administrator, by another way than the code came:\n  {key}")
+        steps.append(
+            f"Send this line to the hub's administrator, through a different channel than the join code:\n  {key}"
+        )
     steps.append(f"Check the connection:\n  {write_command(home, 'status')}")
     if all(finding.has_passed for finding in findings):
         say(f"\nThis machine is ready to be the site {site}.")
