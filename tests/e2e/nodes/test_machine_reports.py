@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -112,6 +113,32 @@ def test_with_full_each_text_has_its_audit_entry_and_the_log_still_stays(consort
         assert len([each for each in failures[site] if f"Canary{machine.engine}" in each]) == 2
         assert failures[site] <= {each.get("message") for each in entries}
         assert {"Warning", "Farewell"} <= {each["purpose"] for each in entries}
+
+
+SLOW_TO_STOP = """
+import signal, sys, time
+def linger(*_):
+    time.sleep(3)
+    print("last sign of life", time.time(), flush=True)
+    sys.exit(0)
+signal.signal(signal.SIGTERM, linger)
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("machine", ["Podman"], indirect=True)
+def test_the_audit_log_ends_a_denied_run_when_its_script_has_exited(consortium, machine):
+    def list_ends():
+        log = machine.host.run("fedjob-site", "audit", "show", "--job=slow", "--event=end", "-o", "json").stdout
+        return [entry for entry in map(json.loads, log.splitlines()) if entry["chain"].startswith("operator")]
+
+    machine.gate.let(0)
+    with consortium.submit(describe_job("slow", IMAGE, SLOW_TO_STOP + STEADY, {machine.name: DATA})) as job:
+        machine.await_training(job, 0)
+        machine.run("deny", job.name, "--reason=consent", "--yes")
+        [end] = until("the end", list_ends)
+        [alive] = re.findall(r"last sign of life (\S+)", machine.read_logs(job.name))
+    assert datetime.fromisoformat(end["time"]).timestamp() > float(alive)
 
 
 @pytest.mark.nightly

@@ -249,6 +249,8 @@ def _has_begun(seen: ObservedSite, run: int) -> bool:
 
 
 def _is_alive(seen: ObservedSite, run: int) -> bool:
+    if any(job.run == run and job.finished for job in seen.jobs):  # its pod may have gone without an exit code
+        return False
     return any(pod.run == run and pod.phase == "Running" and pod.exit_code is None for pod in seen.pods)
 
 

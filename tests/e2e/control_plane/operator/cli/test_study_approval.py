@@ -68,7 +68,6 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
 
     site.run("deny", study, "--reason=no consent", "--yes", PATIENT)
     assert "(withdrawn study, " in site.run("approvals").stdout
-    assert not list_ended()  # the scripts can still send
     until("the pods to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
     until("the log to have their ends", lambda: list_ended() == {"first", "second"})
     last, _ = json.loads(site.run("approvals", "--history", "first", "-o", "json").stdout)["records"]
