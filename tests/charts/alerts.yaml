@@ -164,6 +164,12 @@ tests:
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Degraded", status="True", reason="SiteFailed"}', values: 1x60}
       - {series: 'fedjob_job_server_restarts{namespace="sys", job_namespace="t", federated_job="j"}', values: 0x20 3x39}
+      # Neither a long upload nor the last conditions of an ended job raise an alert.
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="uploads", type="Admitted", status="False", reason="WaitingForUpload"}', values: 1x60}
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="ended", type="Admitted", status="False", reason="Finished"}', values: 1x60}
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="ended", type="Degraded", status="True", reason="SiteRefused"}', values: 1x60}
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="ended", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="ended", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
       - {series: 'fedjob_server_state{job_namespace="t", federated_job="j", state="Running"}', values: 1x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="j", site="b"}', values: 0x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="waits", site="b"}', values: 0x60}

@@ -111,7 +111,7 @@ groups:
       - alert: FedjobJobRefused
         expr: |
           max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Admitted", status="False",
-            reason!~"NotAccepted|WaitingForDecisions|Queued|WaitingForTurn|Suspended|Suspending|Resuming|Finished"}) == 1
+            reason!~"NotAccepted|WaitingFor.*|CopyingModel|Queued|Suspended|Suspending|Resuming|Finished"}) == 1
         for: 10m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
@@ -155,13 +155,15 @@ groups:
           max by (job_namespace, federated_job) (fedjob_job_condition{type="QuorumReached", reason="WaitingForSites"}) == 1
             and on (job_namespace, federated_job) fedjob_job_condition{type="ServerReady", reason=~"Ready|NoSiteYet"} == 1
             unless on (job_namespace, federated_job) fedjob_job_condition{type="SitesAvailable", status="False"} == 1
-            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason="WaitingForTurn"} == 1
+            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason=~"WaitingForTurn|Finished"} == 1
         for: 15m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
           summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} is waiting for sites.
       - alert: FedjobSiteOut
-        expr: max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Degraded", status="True"}) == 1
+        expr: |
+          max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Degraded", status="True"}) == 1
+            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason="Finished"} == 1
         for: 5m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:

@@ -275,7 +275,8 @@ def _job_sites(jobs: Iterable[Raw]) -> Metric:
 
 def _site_restarts(jobs: Iterable[Raw]) -> Metric:
     labels = ["job_namespace", "federated_job", "site"]
-    family = GaugeMetricFamily("fedjob_job_site_restarts", "Restarts of a site's training script.", labels=labels)
+    meaning = "Restarts of a site's training script, except after faults of the site, such as a reboot."
+    family = GaugeMetricFamily("fedjob_job_site_restarts", meaning, labels=labels)
     for raw in jobs:
         for site in (raw.get("status") or {}).get("sites") or ():
             whose = [raw["metadata"]["namespace"], raw["metadata"]["name"], site["name"]]

@@ -123,7 +123,8 @@ class ServerSeries(Collector):
         moved = {(site, "up"): size for site, size in up.items()} | {
             (site, "down"): size for site, size in down.items()
         }
-        yield make.counter("fedjob_server_bytes", "Bytes of tensors; up: from the site.", moved, "site", "direction")
+        meaning = "Bytes of tensors, including a base model; up: from the site."
+        yield make.counter("fedjob_server_bytes", meaning, moved, "site", "direction")
         saved = counters.bytes_saved
         yield make.counter("fedjob_server_bytes_saved", "Bytes saved by lossless deltas.", saved, "site", "direction")
         again = _keyed(counters.chunks_again)

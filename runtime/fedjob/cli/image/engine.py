@@ -114,6 +114,9 @@ def build_failure(engine: str, lines: Sequence[str], said: Sequence[str], base: 
     if said and "no space left" not in text:
         return said[-1]
     if "creating build container" in text or "failed to resolve source metadata" in text:
+        if base.startswith("localhost/"):  # the hub's nodes have imported it
+            remedy = "import the hub's runtime.oci.tar into your engine, and pass its tag with --base"
+            return f"the base image {base} is in no registry; {remedy}"
         return f"cannot pull the base image {base}: {push_failure(engine, lines, base.partition('/')[0])}"
     return last
 
