@@ -249,12 +249,21 @@ def _mark(text: str, figures: Mapping[str, float], *, lacks_sites: bool) -> _Cel
 
 def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Sequence[_Row]) -> Iterator[str]:
     """Yield the sentences of the table's note."""
-    texts = "".join(cell.text for row in rows for cell in (*row.cells, row.difference))
+    yield from _explain_columns(answers, rows)
+    yield from _explain_marks(rows)
+    yield from _explain_omissions(options, answers)
+
+
+def _explain_columns(answers: Mapping[str, Answer], rows: Sequence[_Row]) -> Iterator[str]:
     if (compared := len(rows[0].cells) - 1) > 1:
         averaged = ", averaged over all pairs of columns" if compared > 2 else ""
         yield f"SMD: absolute standardized mean difference{averaged}."
     elif len(answers) > 1:
         yield f"Sites have their own columns only in jobs with up to {TABLE_ONE_SITES.value} sites."
+
+
+def _explain_marks(rows: Sequence[_Row]) -> Iterator[str]:
+    texts = "".join(cell.text for row in rows for cell in (*row.cells, row.difference))
     if _ABOUT in texts:
         yield f"{_ABOUT} marks estimates from the sites' quantiles; pooled thresholds give exact ones."
     cells = [cell.text for row in rows for cell in row.cells]
@@ -264,8 +273,11 @@ def _explain(options: StatisticsOptions, answers: Mapping[str, Answer], rows: Se
         yield f"{_AT_LEAST} marks a lower bound: a site has suppressed this count."
     if _LACKS_SITES in texts:
         yield f"{_LACKS_SITES} marks a figure that leaves out a site or group, whose values are suppressed or absent."
+
+
+def _explain_omissions(options: StatisticsOptions, answers: Mapping[str, Answer]) -> Iterator[str]:
     if hiding := [site for site, answer in answers.items() if answer and _has_suppressed(answer)]:
-        yield f"Small cells are suppressed at {names_text(hiding)}. With thresholds: Pooled, only small pooled cells are."
+        yield f"Small cells are suppressed at {names_text(hiding)}. Pooled thresholds usually suppress fewer."
     if absent := [site for site, answer in answers.items() if not answer]:
         yield f"No rows of {names_text(absent)} are included."
     if ungrouped := describe_ungrouped(options, answers):
