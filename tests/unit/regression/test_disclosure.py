@@ -4,7 +4,11 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from fedjob.api.v1alpha1.workflows.regression import RegressionOptions
 from fedjob.tabular.regression.leverage import SiteRows, check_site
+from fedjob.tabular.regression.server.cells import find_small_cell
+from fedjob.tabular.regression.site.cells import count_cells
+from fedjob.tabular.regression.site.reading import read_design
 from harness.masking import MASKS
 from harness.regression import SMOKING, assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
@@ -105,7 +109,7 @@ def test_the_columns_of_a_small_interaction_are_named(rows, more):
 def test_the_covariance_is_partly_withheld_if_it_describes_a_few_rows(kind, rows, more):
     table = with_cell(rows)["a"]
     if kind == "events":
-        table = table.assign(y=table.dialysis, x=table.year, treated=2.5 * table.treated)
+        table = table.assign(y=table.dialysis, x=table.year, treated=~table.treated * table.years)
     else:
         table = table.assign(x=table.dialysis * (2.5 if kind == "codes" else table.years) - 1)
     options = model("treated", "x", family="Poisson" if kind == "events" else "Linear", **more)
@@ -157,6 +161,95 @@ def test_a_category_needs_enough_rows_of_each_outcome(rare, cell, family, more):
 
     assert fail(divide(2), options, privacy=MASKS).startswith("TooFewRows: within a category of")
     assert run(divide(12), options, privacy=MASKS).history[0].details.estimates.rows == len(rows)
+
+
+def standardize(column):
+    return ((column - column.mean()) / column.std()).astype("float32")
+
+
+def cross(sex, treated):
+    return {"sex": sex, "treated": treated, "both": sex * treated}
+
+
+def contrast(levels, matrix):
+    return {f"grade{at}": np.array(column)[levels] for at, column in enumerate(matrix)}
+
+
+CODINGS = {  # of a site's table, with the cells that each model fits
+    "signs": (lambda t: {"sex": 2 * t.sex - 1}, ["sex == 0", "sex == 1"]),
+    "scaled": (lambda t: {"sex": 2.5 * t.sex + 7}, ["sex == 0", "sex == 1"]),
+    "standardized": (lambda t: {"sex": standardize(t.sex)}, ["sex == 0", "sex == 1"]),
+    "crossed signs": (lambda t: cross(2 * t.sex - 1, 2 * t.treated - 1), ["sex + treated == 0", "sex > treated"]),
+    "crossed and centred": (lambda t: cross(t.sex - 0.3, t.treated - 0.5), ["sex + treated == 2", "sex < treated"]),
+    "reversed dummies": (lambda t: contrast(t.grade, 1 - np.eye(4)[1:]), ["grade == 0", "grade == 2"]),
+    "sum": (lambda t: contrast(t.grade, np.c_[np.eye(3), -np.ones(3)]), ["grade == 1", "grade == 3"]),
+    "Helmert": (
+        lambda t: contrast(t.grade, [[-1, 1, 0, 0], [-1, -1, 2, 0], [-1, -1, -1, 3]]),
+        ["grade == 0", "grade == 2"],
+    ),
+    "polynomial": (
+        lambda t: contrast(t.grade, [[-3, -1, 1, 3], [1, -1, -1, 1], [-1, 3, -3, 1]]),
+        ["grade == 0", "grade == 2"],
+    ),
+}
+
+
+def recode(coding, cell, events, family, **more):
+    """Return sites' tables in which a cell has so many events, and the options of a model in this coding."""
+    random = np.random.default_rng(0)
+    rows = patients("Logistic", rows=600).dropna().astype({"y": int})
+    for name, shares in {"sex": [0.7, 0.3], "treated": [0.5, 0.5], "grade": [0.2, 0.15, 0.25, 0.4]}.items():
+        rows[name] = random.choice(len(shares), len(rows), p=shares)
+    members = rows.query(cell).index
+    rows.loc[members, "y"] = (np.arange(len(members)) < events).astype(int)
+    tables = {site: rows[at::3].assign(**coding(rows[at::3])) for at, site in enumerate("abc")}
+    return tables, model("age", *coding(rows), family=family, **more)
+
+
+@pytest.mark.security
+@pytest.mark.integration
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("more", [{}, POOLED], ids=["per site", "pooled"])
+@pytest.mark.parametrize("family", ["Logistic", "Cox"])
+@pytest.mark.parametrize(("coding", "cell"), [(name, cell) for name, (_, cells) in CODINGS.items() for cell in cells])
+def test_a_small_cell_is_found_in_any_coding(coding, cell, family, more):
+    masks = {"privacy": MASKS} if more else {}
+    said = fail(*recode(CODINGS[coding][0], cell, 2, family, **more), **masks)
+    assert said.startswith("TooFewRows: within a category of")
+    assert run(*recode(CODINGS[coding][0], cell, 3, family, **more), **masks).history[0].details.estimates
+
+
+@pytest.mark.parametrize("cell", ["grade == 0", "grade > 1"])
+def test_a_value_of_a_numeric_column_is_no_category(cell):
+    assert run(*recode(lambda t: {"grade": t.grade}, cell, 2, "Logistic")).history[0].details.estimates
+
+
+@pytest.mark.security
+def test_a_site_counts_only_its_categories():
+    options = RegressionOptions.model_validate(model("age", "treated", family="Logistic"))
+    table = patients("Logistic").dropna().assign(treated=lambda t: 2 * (t.year % 2) - 1)
+    cells = count_cells(read_design(table, None, options), np.array([60, 0.1, 0]))
+    treated = table.y[table.treated == 1].sum()
+    assert cells.counts[-1].tolist() == [table.y.sum(), 0, treated, table.y.sum(), treated, table.y.sum()]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("events", [3, 5, 10, 20])
+def test_ordinary_outcomes_are_refused_only_for_a_small_cell(events):
+    """events: for each coefficient, among five times as many rows."""
+    random = np.random.default_rng(0)
+    refused = 0
+    for size in random.integers(2, 11, 1000):
+        table = pd.DataFrame(draw_ordinary(random, 5 * events * size, size - 1).T * 2.5 - 0.7).add_prefix("x")
+        y = random.permutation(len(table)) < events * size
+        options = RegressionOptions.model_validate(model(*table, family="Logistic"))
+        cells = count_cells(read_design(table.assign(y=y), None, options), table.mean().to_numpy())
+        is_refused = bool(find_small_cell(cells, options.terms, options))
+        assert is_refused == any(
+            pd.crosstab(table[name], y).isin([1, 2]).any(axis=None) for name in table.columns[1::3]
+        )
+        refused += is_refused
+    print(f"{events} events for each coefficient: {refused} of 1000 fits are refused")  # noqa: T201
 
 
 def test_a_few_incomplete_rows_are_not_counted():

@@ -84,6 +84,33 @@ class Totals:
 
 
 @dataclass(frozen=True)
+class Cells:
+    """The cross-tabulation of everyone, of two splits of each of the design's columns, and of the events.
+
+    vetoes: for each of these, the number of sites at which it is no category; see `site.cells`.
+    counts: the rows, or the events, that each two of them share.
+    """
+
+    vetoes: Block
+    counts: Block
+
+    def flatten(self) -> Block:
+        """Return all numbers, with one triangle of the counts."""
+        return np.concatenate([self.vetoes, pack_triangle(self.counts)])
+
+    @staticmethod
+    def count_numbers(terms: int) -> int:
+        """Return the length of the flat form."""
+        return 2 * terms + 2 + count_triangle(2 * terms + 2)
+
+    @classmethod
+    def unflatten(cls, numbers: Block, terms: int) -> Cells:
+        """Return what `flatten` has written."""
+        vetoes, counts = np.split(numbers, [2 * terms + 2])
+        return cls(vetoes, unpack_triangle(counts))
+
+
+@dataclass(frozen=True)
 class Survey:
     """The sums with which the server checks the rows and compares the sites. None is weighted.
 
@@ -105,6 +132,7 @@ class Survey:
     event_scores: Block
     sizes: Block
     products: Block
+    cells: Cells
 
     @property
     def rows(self) -> float:
@@ -122,20 +150,21 @@ class Survey:
 
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the products."""
-        *counts, event_scores, sizes, products = vars(self).values()
-        return np.concatenate([counts, event_scores, sizes.ravel(), pack_triangle(products)])
+        *counts, event_scores, sizes, products, cells = vars(self).values()
+        return np.concatenate([counts, event_scores, sizes.ravel(), pack_triangle(products), cells.flatten()])
 
     @staticmethod
-    def count_numbers(sites: int, columns: int) -> int:
-        """Return the length of the flat form."""
-        return 7 + columns + 2 * sites + count_triangle(1 + columns)
+    def count_numbers(sites: int, terms: int, columns: int) -> int:
+        """Return the length of the flat form. columns: the terms and the further columns."""
+        return 7 + columns + 2 * sites + count_triangle(1 + columns) + Cells.count_numbers(terms)
 
     @classmethod
-    def unflatten(cls, numbers: Block, sites: int, columns: int) -> Survey:
+    def unflatten(cls, numbers: Block, sites: int, terms: int, columns: int) -> Survey:
         """Return what `flatten` has written."""
-        counts, event_scores, sizes, products = np.split(numbers, np.cumsum([7, columns, 2 * sites]))
-        fields = [*counts.tolist(), event_scores, sizes.reshape(sites, 2), unpack_triangle(products)]
-        return cls(*fields)
+        lengths = [7, columns, 2 * sites, count_triangle(1 + columns)]
+        counts, event_scores, sizes, products, cells = np.split(numbers, np.cumsum(lengths))
+        tables = [sizes.reshape(sites, 2), unpack_triangle(products), Cells.unflatten(cells, terms)]
+        return cls(*[*counts.tolist(), event_scores, *tables])
 
 
 @dataclass(frozen=True)

@@ -39,10 +39,10 @@ def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptio
 
 
 def check_cells(sample: Sample, options: RegressionOptions) -> None:
-    """Raise JobFailed if the result would give a small cell of the outcome. A Cox model gives no counts."""
-    if sample.survey is None or options.family == "Cox":
+    """Raise JobFailed if the result would give a small cell of the outcome."""
+    if sample.survey is None:
         return
-    if terms := find_small_cell(sample.survey.products, sample.centres, sample.terms, options):
+    if terms := find_small_cell(sample.survey.cells, sample.terms, options):
         category = f"a category of {names_text([repr(term) for term in terms], 6)}"
         few = f"fewer than {options.strictest_count} rows of all sites"
         what = f"within {category}, {options.outcome!r} sets {few} apart"

@@ -53,9 +53,10 @@ def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
     sites = cohort.sites if options.site_effects else ()
     checksum = cohort.checksums.get(ALL_SITES, 0)
     request = Request(subject="Survey", centres=tuple(centres.tolist()), own_effects=sites, checksum=checksum)
-    sums = cohort.add_up(request.encode(), Survey.count_numbers(len(sites), len(centres)), by_site=True)
-    survey = Survey.unflatten(sums.total, len(sites), len(centres))
-    by_site = {site: Survey.unflatten(own, len(sites), len(centres)) for site, own in sums.by_site.items()}
+    shape = len(sites), len(terms), len(centres)
+    sums = cohort.add_up(request.encode(), Survey.count_numbers(*shape), by_site=True)
+    survey = Survey.unflatten(sums.total, *shape)
+    by_site = {site: Survey.unflatten(own, *shape) for site, own in sums.by_site.items()}
     for site, own in (by_site or {ALL_SITES: survey}).items():
         if not own.is_possible(options.family):
             cohort.reject(site, "its survey is no sum over rows")

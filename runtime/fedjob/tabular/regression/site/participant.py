@@ -22,6 +22,7 @@ from ...sums.tasks import ENROL, TASK_KINDS
 from .. import covariance, leverage
 from ..sums import Derivatives, Survey, pack_triangle, sum_products
 from ..tasks import TERMS, Request
+from .cells import count_cells
 from .design import Design, add_intercept
 from .disclosure import allows_covariance, check_disclosure, score_events
 from .reading import read_design
@@ -126,6 +127,7 @@ class Participant(Member[Request]):
             event_scores=score_events(design) if compares_events else np.zeros_like(centres),
             sizes=np.outer(is_own, [design.rows, events]),
             products=sum_products(add_intercept(design.stack_columns(), centres)),
+            cells=count_cells(design, centres),
         )
 
     def _check_leverage(self, request: Request) -> Block:
