@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ...api.v1alpha1.names import FEDERATED_JOB
+from ...base.files import atomic_write
 from ...jobfile.load import dumped
 from ...telemetry import stored_report
 from ...telemetry.records import (
@@ -97,4 +98,4 @@ def _write_job(job: Raw, folder: Path) -> None:
         "metadata": metadata,
         "spec": job["spec"],
     }
-    (folder / "job.yaml").write_text(dumped(document), encoding="utf-8")
+    atomic_write(folder / "job.yaml", dumped(document).encode())

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import fcntl
 import inspect
 import json
+import os
 import re
+from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from uuid import UUID
 
 from ...api.v1alpha1.names import RUN_FOLDER
+from ...base.files import atomic_write
 from ...errors import StateError
 from ...results.export.run_adapters import complete_adapters
 from ...results.report.page import write_reports
@@ -47,6 +52,7 @@ from .models import (
 from .records import fetch_record, fetch_records
 
 _FILE_SUFFIXES = (".csv", ".html", ".json", ".safetensors")
+_LOCK_SECONDS = 0.5
 _SITE_AND_DIGEST = re.compile(r"[a-z0-9][-a-z0-9]* [0-9a-f]{64}")
 
 
@@ -59,14 +65,15 @@ async def download_results(cluster: Connection, job: Raw, output: Path | None, i
     """Download all that a job has made, write its report, and return the directory. Raises OSError."""
     folder = _prepare_folder(job, output)
     try:
-        async with Volume(cluster, job, image) as volume:
-            await fetch_records(volume, folder)
-            await fetch_record(volume, folder / STATISTICS_FILE)
-            models = await _fetch_models(volume, folder)
-        for model in models:
-            await asyncio.to_thread(_write_twins, model)
-        await asyncio.to_thread(complete_adapters, folder, read_base(job), is_local=False)
-        await asyncio.to_thread(write_reports, folder)
+        async with _lock_folder(folder):
+            async with Volume(cluster, job, image) as volume:
+                await fetch_records(volume, folder)
+                await fetch_record(volume, folder / STATISTICS_FILE)
+                models = await _fetch_models(volume, folder)
+            for model in models:
+                await asyncio.to_thread(_write_twins, model)
+            await asyncio.to_thread(complete_adapters, folder, read_base(job), is_local=False)
+            await asyncio.to_thread(write_reports, folder)
     except (StateError, ValueError) as e:  # a file that is damaged, or of a newer release
         raise ClusterError(str(e)) from e
     if (folder / MODEL_FILE).exists():
@@ -79,7 +86,7 @@ async def download_for_export(cluster: Connection, job: Raw, image: str, *, best
     """Download the records and only one model to the job's default directory, and return that. Raises OSError."""
     check_published(job)
     folder = _prepare_folder(job, None)
-    async with Volume(cluster, job, image) as volume:
+    async with _lock_folder(folder), Volume(cluster, job, image) as volume:
         await fetch_records(volume, folder)
         await _fetch_global_model(volume, folder, best=best)
     return folder
@@ -94,9 +101,31 @@ def _prepare_folder(job: Raw, output: Path | None) -> Path:
     if folder.name != name_folder(job):
         _reserve(folder, job["metadata"]["uid"])
     formats.mark(folder, formats.RESULTS)
-    (folder / IMAGES_FILE).write_text(json.dumps(_images(job)), encoding="utf-8")
+    atomic_write(folder / IMAGES_FILE, json.dumps(_images(job)).encode())
     notify(f"downloading {job['metadata']['name']} to {folder}")
     return folder
+
+
+@contextlib.asynccontextmanager
+async def _lock_folder(folder: Path) -> AsyncIterator[None]:
+    """Wait for any other download into a folder, as both would append to the same partial files."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        if not _try_lock(descriptor):
+            notify(f"waiting for another download to {folder}")
+            while not _try_lock(descriptor):
+                await asyncio.sleep(_LOCK_SECONDS)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as e:
+        return not isinstance(e, BlockingIOError)  # some network file systems cannot lock a folder
+    return True
 
 
 def _reserve(folder: Path, uid: str) -> None:

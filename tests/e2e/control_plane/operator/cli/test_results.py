@@ -6,6 +6,7 @@ import json
 import random
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -166,6 +167,19 @@ def test_a_report_is_built_from_a_running_servers_volume(
     assert "digits (cluster)" in compared
     assert "trainer.env.ONLY_HERE" in compared
     assert admin.list(names.POD, namespace, f"{names.ROLE_LABEL}=reader") == []
+
+
+@pytest.mark.nightly
+def test_exports_of_one_job_at_once_share_its_download(
+    admin, shared_operator, submit, kubelet, scientist, fedjob, node, volume, namespace, tmp_path
+):
+    job, model = submit(), volume / "run" / "model.safetensors"
+    finished(kubelet, admin, job, namespace, file_digest(model))
+    targets = [tmp_path / name for name in ("one", "two", "three")]
+    with Hands(admin, namespace), ThreadPoolExecutor() as pool:
+        list(pool.map(lambda target: fedjob("export", "digits", str(target)), targets))
+    assert {(target / model.name).read_bytes() for target in targets} == {model.read_bytes()}
+    assert sum(command[-2].endswith(model.name) for command in node.commands) == 1
 
 
 @pytest.mark.nightly
