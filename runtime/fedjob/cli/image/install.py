@@ -96,7 +96,9 @@ def _install(before: dict[str, str], *arguments: str) -> None:
     own = Path("/tmp/needed-by-fedjob.txt")
     own.write_text("\n".join([f"fedjob==={before['fedjob']}", *needs]), encoding="utf-8")
     files = ["-r", str(HERE / "options.txt"), "-c", str(HERE / "constraints.txt"), "-c", str(own)]
-    done = subprocess.run([sys.executable, "-m", "pip", "install", *files, *arguments], check=False)
+    # The image omits packages that only the command line needs, which pip would report as errors. New conflicts fail below.
+    pip = [sys.executable, "-m", "pip", "install", "--no-warn-conflicts"]
+    done = subprocess.run([*pip, *files, *arguments], check=False)
     own.unlink()
     if done.returncode:
         sys.exit(
