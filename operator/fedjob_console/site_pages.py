@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import hashlib
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,6 +18,7 @@ from fedjob.cluster.sites import studies
 from fedjob.cluster.sites.records import read_earlier
 from fedjob.cluster.sites.site import await_verdict, enforce_denial, record
 from fedjob.trust.approvals import answers, proposal
+from fedjob.trust.approvals.register import Register
 from fedjob.trust.approvals.review import Summary, review, summarize
 from fedjob.trust.approvals.state import State
 from fedjob.trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError
@@ -42,11 +44,13 @@ class Row:
     """A job in the inbox. summary: None if this version cannot read the job.
 
     study_jobs: the number of waiting jobs that it stands for, if its study can be approved at once.
+    is_withdrawn: whether the site has withdrawn an approval of one of these.
     """
 
     job: StoredJob
     summary: Summary | None
     study_jobs: int = 0
+    is_withdrawn: bool = False
 
 
 class _InvalidReasonError(ValueError):
@@ -90,7 +94,7 @@ class SitePages:
         pages = {}
         for section, entries in sections.items():
             page = select_page(entries, query, section)
-            rows = [self._describe_row(entry, policy, len(groups.get(entry.job.name, ()))) for entry in page.items]
+            rows = [self._describe_row(entry, policy, groups.get(entry.job.name, ()), register) for entry in page.items]
             pages[section] = Page(rows, page.first, page.total, page.previous, page.following)
         link = self.source.describe_link(policy)
         budgets = inbox.list_budgets(policy)
@@ -100,9 +104,12 @@ class SitePages:
             "inbox", studies=approved, pages=pages, search=search, policy=policy, link=link, budgets=budgets
         )
 
-    def _describe_row(self, entry: inbox.Entry, policy: StoredPolicy, study_jobs: int) -> Row:
+    def _describe_row(
+        self, entry: inbox.Entry, policy: StoredPolicy, study: Sequence[StoredJob], register: Register
+    ) -> Row:
         try:
-            return Row(entry.job, summarize(entry.job, policy, self.source.site.read_time()), study_jobs)
+            summary = summarize(entry.job, policy, self.source.site.read_time())
+            return Row(entry.job, summary, len(study), any(map(register.find_withdrawal, study)))
         except UnreadableError:
             return Row(entry.job, None)
 

@@ -390,8 +390,13 @@ def test_a_study_is_one_entry_whose_words_stay_text_and_whose_form_counts_once(s
     digest = next(attributes["value"] for _, attributes in page.elements if attributes.get("name") == "study")
     approved = visitor.submit(page.find_form("Approved"), study=digest)
     assert f"Approved by {APPROVER}" in approved.text
+    stored = site.database.get("ConfigMap", NAMESPACE, register.NAME)
+    studies = register.read_register(stored)
+    counted = studies.count(studies.approvals[-1], site.read("series-0"))  # as the operator would
+    site.database.patch(stored, counted.to_patch(), "operator")
     withdrawn = visitor.submit(approved.forms[-1], reason="<img src=x>")
     assert "Reason: <img src=x>" in withdrawn.text
+    assert "a withdrawn study with 2 waiting jobs" in visitor.get("inbox?search=series-").text
     assert visitor.submit(page.find_form("Approved"), study=digest).status == 409
     for each in (inbox, page, approved, withdrawn):
         assert "img" not in dict(each.elements)
