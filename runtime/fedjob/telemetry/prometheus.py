@@ -130,7 +130,11 @@ class ServerSeries(Collector):
         again = _keyed(counters.chunks_again)
         yield make.counter("fedjob_server_chunks_again", "Chunks that arrived damaged or twice.", again, "site")
         yield make.counter(
-            "fedjob_server_updates", "Results by the server's decision.", counters.updates, "site", "result"
+            "fedjob_server_updates",
+            "Results by the server's decision. A masked round has about three from each site.",
+            counters.updates,
+            "site",
+            "result",
         )
         yield make.counter(
             "fedjob_server_missing",

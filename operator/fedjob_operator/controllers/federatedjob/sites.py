@@ -319,10 +319,16 @@ def quorum(needed: int, sites: Sequence[SiteView]) -> State:
     missing = [site for site in sites if not site.connected]
     text = f"{len(connected)} of {len(sites)} sites connected, {needed} needed"
     if missing:
-        text += f"; missing: {named(why(site) for site in missing)}"
+        text += f"; missing: {named(_explain_absence(site) for site in missing)}"
     if len(connected) >= needed and not any(site.required for site in missing):
         return State(TRUE, "Reached", text)
     return State(FALSE, "WaitingForSites", text)
+
+
+def _explain_absence(site: SiteView) -> str:
+    """Format a site that is not connected. Its last word may be that its script runs, which explains nothing."""
+    is_silent = (site.reason or site.state) == "Running" and not site.message
+    return f"{site.name} (started, but not connected)" if is_silent else why(site)
 
 
 def why(site: SiteView, most_characters: int = _MAX_WHY) -> str:

@@ -178,6 +178,8 @@ def test_the_quorum_needs_enough_sites_and_every_required_one() -> None:
     bare = SiteView("c", False, "Starting")
     said = "1 of 2 sites connected, 2 needed; missing: c (Starting)"
     assert sites.quorum(2, [GOOD, bare]) == State("False", "WaitingForSites", said)
+    lost = SiteView("c", False, "Running", "Running")
+    assert sites.quorum(2, [GOOD, lost]).message.endswith("missing: c (started, but not connected)")
 
 
 def test_a_list_has_at_most_eight_names() -> None:
