@@ -26,7 +26,9 @@ from fedjob_console.settings import SiteConsole
 # Engines separate the parts of a mount by commas and colons, and sbatch expands % in a path.
 FOLDER_PATTERN = r"^/[^\x00-\x1f,:\"%\\]*$"
 FolderPath = Annotated[
-    str, Field(max_length=1024, pattern=FOLDER_PATTERN, title='an absolute path without any of , : " % \\')
+    str,
+    Field(max_length=1024, pattern=FOLDER_PATTERN, title='an absolute path without any of , : " % \\'),
+    BeforeValidator(lambda value: os.path.expanduser(value) if isinstance(value, str) else value),  # noqa: PTH111
 ]
 _Line = Annotated[str, Field(min_length=1, max_length=1024, pattern=r"^[^\x00\n]*$", title="one line of text")]
 _Gpu = Annotated[

@@ -8,7 +8,7 @@ import os
 import pwd
 import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TypeVar
 
@@ -99,7 +99,15 @@ class MachineSite:
     async def get_policy(self) -> StoredPolicy:
         """See `Site.get_policy`."""
         raw = site_policy.read(self.database)
-        return StoredPolicy() if raw is None else read_policy(raw)
+        if raw is None:
+            return StoredPolicy()
+        return replace(read_policy(raw), folders=self._list_folders())
+
+    def _list_folders(self) -> dict[str, str]:
+        try:
+            return {claim: str(path) for claim, path in self.home.read_config().claims.items()}
+        except (FedJobError, JobFileError, OSError):  # a denial must work without the settings
+            return {}
 
     async def require_site(self, policy: StoredPolicy) -> None:
         """See `Site.require_site`. Only a site has such a store."""

@@ -31,7 +31,7 @@ from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Sinc
 from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
 from fedjob.cli.console import Port
-from fedjob.cli.options import Output, OutputOption, Overrides
+from fedjob.cli.options import CommandGroup, Output, OutputOption, Overrides
 from fedjob.cluster.errors import EXIT_CLUSTER, ClusterError
 from fedjob.errors import FedJobError
 from fedjob.jobfile import JobFileError
@@ -50,6 +50,7 @@ _EXIT_FAILED = 1
 _SET_UP, _JOBS = "Set up", "Jobs"
 
 app = typer.Typer(
+    cls=CommandGroup,
     help="Take part in federated jobs with one Linux machine, or with a Slurm cluster.\n\n"
     f"Example: `fedjob-site join join-code.txt --policy site.yaml`\n\n{_EXIT_CODES}",
     no_args_is_help=True,

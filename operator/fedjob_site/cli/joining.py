@@ -78,6 +78,8 @@ def join(
         is_running = home.has_service()
         _store_settings(home, database, text, config, code_text)
 
+    if is_running:
+        _report_confirmation(home)
     if datasets:
         say(f"wrote {home.config_file}; every job waits for your approval")
     steps = [] if is_running or starts else [_describe_start(home)]
@@ -137,14 +139,19 @@ def apply(home: Home, policy: Path, queue_seconds: float) -> int:
             return _EXIT_FAILED
         is_running = home.has_service()
         _store_settings(home, database, text, config)
-    if not is_running:
+    if is_running:
+        _report_confirmation(home)
+    else:
         say("stored the settings; they apply once the service runs")
-    elif _await_confirmation(home):
+    return 0
+
+
+def _report_confirmation(home: Home) -> None:
+    if _await_confirmation(home):
         say("the settings are in force")
     else:
         check = write_command(home, "status")
         say(f"warning: the settings are stored, but the service has not read them yet; run: {check}", err=True)
-    return 0
 
 
 def _await_confirmation(home: Home) -> bool:

@@ -26,6 +26,7 @@ from .approvals import write_command
 
 _EXIT_NOT_CONNECTED = 1
 _MESSAGE_BYTES = 400
+_NO_SERVICE = "ServiceNotRunning"
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ def _read_report(home: Home, database: Database) -> Report:
     status = policy.get("status") or {}
     connected, reason, message = condition(policy, "Connected")
     if not home.has_service():  # the stored condition is that of its last run
-        connected, reason = "False", "ServiceNotRunning"
+        connected, reason = "False", _NO_SERVICE
         how = (
             f"systemctl --user status {systemd.name_unit(home)}" if systemd.is_running() else write_command(home, "run")
         )
@@ -149,5 +150,6 @@ def _render(report: Report, home: Home) -> str:
         *(("problem", one_line(problem)) for problem in report.problems),
     ]
     rows = [[job.job, job.state, str(job.restarts), job.message] for job in report.jobs]
-    jobs = table.text([["JOB", "STATE", "RESTARTS", "MESSAGE"], *rows]) if rows else "no jobs"
+    state = "LAST KNOWN STATE" if report.connection.startswith(_NO_SERVICE) else "STATE"
+    jobs = table.text([["JOB", state, "RESTARTS", "MESSAGE"], *rows]) if rows else "no jobs"
     return f"{table.text([fact for fact in facts if fact[1]])}\n\n{jobs}"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, NoReturn
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand
 
 from .. import FedJobError, __version__
 from ..api import FederatedJob
@@ -27,7 +27,17 @@ from .cluster import commands as cluster_commands
 from .cluster import options as cluster_options
 from .data import commands as data_commands
 from .image import commands as image_commands
-from .options import Baseline, OptionalJobFile, Output, OutputOption, Overrides, Seeds, Vary, choose_job_file
+from .options import (
+    Baseline,
+    CommandGroup,
+    OptionalJobFile,
+    Output,
+    OutputOption,
+    Overrides,
+    Seeds,
+    Vary,
+    choose_job_file,
+)
 
 if TYPE_CHECKING:
     from ..local.policies import PolicyFile
@@ -42,7 +52,7 @@ _HELP_ORDER = (
 )  # fmt: skip
 
 
-class Commands(TyperGroup):
+class Commands(CommandGroup):
     """The command group. Ctrl-C ends a command with one line; a job on a cluster is not affected."""
 
     def list_commands(self, ctx: Any) -> list[str]:
@@ -53,7 +63,6 @@ class Commands(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments, which may print the help."""
-        _hide_flag_types(self, ctx)
         for command in self.commands.values():  # typer would list those without a panel first
             if not isinstance(getattr(command, "rich_help_panel", None), str):
                 command.rich_help_panel = "More commands"  # type: ignore[attr-defined]
@@ -81,15 +90,6 @@ class RunCommand(TyperCommand):
                 count = value or following
                 _refuse(f"--rounds: no such option; use --set workflow.rounds={count if count.isdecimal() else 'N'}")
         return super().parse_args(ctx, args)
-
-
-def _hide_flag_types(command: Any, ctx: Any) -> None:
-    """Keep typer from showing `--resume <bool>`, as if a flag took a value, in a command and its subcommands."""
-    for parameter in command.get_params(ctx):
-        if getattr(parameter, "is_flag", False):
-            parameter.metavar = ""
-    for subcommand in getattr(command, "commands", {}).values():
-        _hide_flag_types(subcommand, ctx)
 
 
 app = typer.Typer(

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import typer
+from typer.core import TyperGroup
 
 from ..base.terminal import say_error
 
@@ -66,3 +67,21 @@ def choose_job_file(given: Path | None) -> Path:
         advice = "pass the path of a job file, or create a project with: fedjob new my-project"
     say_error(f"no {_DEFAULT_JOB_FILE} in the current directory; {advice}")
     raise typer.Exit(2)
+
+
+class CommandGroup(TyperGroup):
+    """A group of commands whose help shows flags without a type."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the arguments, which may print the help."""
+        _hide_flag_types(self, ctx)
+        return super().parse_args(ctx, args)
+
+
+def _hide_flag_types(command: Any, ctx: Any) -> None:
+    """Keep typer from showing `--resume <bool>`, as if a flag took a value, in a command and its subcommands."""
+    for parameter in command.get_params(ctx):
+        if getattr(parameter, "is_flag", False):
+            parameter.metavar = ""
+    for subcommand in getattr(command, "commands", {}).values():
+        _hide_flag_types(subcommand, ctx)

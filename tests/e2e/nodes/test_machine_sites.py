@@ -185,7 +185,9 @@ def test_a_job_under_a_budget_waits_for_approval_and_is_charged_once_although_th
     with consortium.submit(document) as job:
         job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
         assert not any((podman.home / "pods").glob("*"))
-        [digest] = set(re.findall(r"--digest (\w+)", podman.run("approvals", job.name)))
+        review = podman.run("approvals", job.name)
+        assert str(podman.host.folder / BUDGETED_DATA) in review
+        [digest] = set(re.findall(r"--digest (\w+)", review))
         podman.run("approve", job.name, "--digest", digest)
         podman.await_training(job, 1)
         table = podman.host.folder / BUDGETED_DATA / "table.csv"

@@ -3,10 +3,12 @@
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from fedjob.jobfile import JobFileError
 from fedjob.jobfile.load import text_of
 from fedjob_site import config
+from fedjob_site.cli.commands import app
 
 HOME = Path("/home/fedjob/.local/state/fedjob-site")
 TEXT = """\
@@ -31,6 +33,11 @@ def test_a_path_becomes_a_claim_and_the_site_always_keeps_state_audit_logs_and_o
     assert found.claims[found.policy.data[0].claim] == Path("/srv/scans")
     assert found.own_claims == {name: HOME / "jobs" / name for name in ("state", "audit", "outputs")}
     assert found.file.gpus == ("0", "1")
+
+
+def test_a_path_may_start_in_the_home_directory(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/fedjob")
+    assert parse(TEXT.replace("/srv", "~")).data_folders == {"scans": Path("/home/fedjob/scans")}
 
 
 @pytest.mark.parametrize(
@@ -66,7 +73,7 @@ def test_a_file_as_editors_save_it_gives_the_same_settings(tmp_path, content):
         ("gpus: [0, 1]", "gpus: [0, 0]", "each GPU once"),
         ("gpus: [0, 1]", "slurm: {partition: gpu}", "section slurm"),
         ("engine: Podman", "engine: Slurm", "set slurm.gpus"),
-        ("/srv/scans", "~/scans", "absolute path"),
+        ("/srv/scans", "scans", "absolute path"),
         ("/srv/scans", '"/srv/a,readonly=false"', "absolute path"),
         ("path: /srv/scans", "claim: scans", "scans has no folder"),
         ("path: /srv/scans", "path: /srv/scans, budgett: x", "budgett"),
@@ -99,3 +106,9 @@ def test_data_within_data_with_a_budget_would_escape_that_budget():
     )
     [overlap] = config.find_overlaps(parse(text), HOME)
     assert "another budget" in overlap
+
+
+def test_the_help_of_the_command_shows_flags_without_a_value():
+    shown = CliRunner().invoke(app, ["join", "--help"]).output
+    assert "--start" in shown
+    assert "<bool>" not in shown

@@ -611,11 +611,11 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "NeedsApproval": Reason(
                 "The policy requires a person's approval.",
-                "Have an administrator of the site run `fedjob approve JOB` there.",
+                "Have an administrator of the site run `fedjob approve JOB` there, or `fedjob-site approve JOB` on its machine.",
             ),
             "Denied": Reason(
                 "An administrator of the site denied the job.",
-                "To lift the denial, they can run `fedjob approve JOB` at the site.",
+                "To lift the denial, they can run `fedjob approve JOB` at the site, or `fedjob-site approve JOB` on its machine.",
             ),
             "SiteSuspended": Reason(
                 "The site is suspended.",

@@ -92,7 +92,8 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
     if not request.place.run(work, decides=True):
         say("the site's operator has not answered; check that it runs", err=True)
         return EXIT_TIMEOUT
-    say("the site's operator has applied the withdrawal", err=True)
+    proviso = "an update that a script was sending may still arrive, and the audit log lists it"
+    say(f"the site's operator has applied the withdrawal; {proviso}", err=True)
     return 0
 
 

@@ -298,7 +298,8 @@ def _describe_data(data: Data | None, *, is_policy_known: bool) -> str:
     version = f", version {data.version}" if data.version else ""
     folder = f"folder {data.sub_path} of " if data.sub_path else ""
     access = "WRITABLE" if data.is_writable else "read-only"
-    return f"{data.name}{version}: {folder}the volume claim {data.claim}, {access}"
+    volume = data.folder or f"the volume claim {data.claim}"
+    return f"{data.name}{version}: {folder}{volume}, {access}"
 
 
 def _describe_resources(resources: Resources) -> str:

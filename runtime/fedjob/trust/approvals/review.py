@@ -85,13 +85,17 @@ class Code:
 
 @dataclass(frozen=True)
 class Data:
-    """The data that the script can read. claim: None if the policy is unknown or has no data of this name."""
+    """The data that the script can read. claim: None if the policy is unknown or has no data of this name.
+
+    folder: on a machine, the path that the claim stands for.
+    """
 
     name: str
     version: str | None = None
     claim: str | None = None
     sub_path: str | None = None
     is_writable: bool | None = None
+    folder: str | None = None
 
 
 @dataclass(frozen=True)
@@ -174,7 +178,7 @@ def review(
         server_address=spec.server.address,
         declared_records=spec.examples,
         code=_describe_code(trainer),
-        data=_describe_data(spec, policy.spec),
+        data=_describe_data(spec, policy),
         resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),
         outbound=describe_outbound(spec, policy.spec),
         changes=find_changes(job, earlier),
@@ -233,14 +237,15 @@ def _describe_variable(variable: EnvVar) -> Variable:
     return Variable(variable.name, variable.value)
 
 
-def _describe_data(spec: SiteJobSpec, policy: PolicySpec | None) -> Data | None:
+def _describe_data(spec: SiteJobSpec, policy: StoredPolicy) -> Data | None:
     if spec.data is None:
         return None
-    volumes = () if policy is None else policy.data
+    volumes = () if policy.spec is None else policy.spec.data
     volume = next((volume for volume in volumes if volume.name == spec.data), None)
     if volume is None:
         return Data(spec.data)
-    return Data(spec.data, volume.version, volume.claim, volume.sub_path, not volume.read_only)
+    folder = policy.folders.get(volume.claim)
+    return Data(spec.data, volume.version, volume.claim, volume.sub_path, not volume.read_only, folder)
 
 
 def _describe_base(spec: SiteJobSpec, policy: PolicySpec | None) -> Base | None:

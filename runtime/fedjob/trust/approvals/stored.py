@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
 from typing import Any, TypeVar
@@ -132,11 +132,15 @@ class StoredJob:
 
 @dataclass(frozen=True)
 class StoredPolicy:
-    """A site's policy. spec: None if the site has none, or if it is unknown. why_unknown: "" unless it is unknown."""
+    """A site's policy. spec: None if the site has none, or if it is unknown. why_unknown: "" unless it is unknown.
+
+    folders: on a machine, the path that each claim stands for.
+    """
 
     spec: PolicySpec | None = None
     status: Raw | None = None
     why_unknown: str = ""
+    folders: Mapping[str, str] = field(default_factory=dict)
 
 
 def read_policy(raw: Raw) -> StoredPolicy:
