@@ -61,7 +61,7 @@ def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_ser
     for each in document["spec"]["sites"]:
         each["args"] = ["--keep"]
     expected = train_locally(document, tmp_path)
-    earlier_batch_jobs = len(daemons.list_batch_jobs(slurm.host, "all"))
+    earlier_batch_jobs = {each.split()[0] for each in daemons.list_batch_jobs(slurm.host, "all")}
 
     with consortium.submit(document) as job:
         # Round 1: the services die. Container and batch job go on, and are adopted.
@@ -96,7 +96,9 @@ def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_ser
         podman.run_at_hub("audit", "verify", "-n", job.namespace)  # of the site in the cluster; it exits with 0
         assert "StartsPerTask" in podman.run_at_hub("status", job.name, "-n", job.namespace)
 
-    batch_jobs = daemons.list_batch_jobs(slurm.host, "all")[earlier_batch_jobs:]
+    batch_jobs = [
+        each for each in daemons.list_batch_jobs(slurm.host, "all") if each.split()[0] not in earlier_batch_jobs
+    ]
     assert len([each for each in batch_jobs if "train" in each]) == 3, batch_jobs
     for site in (podman, slurm):
         assert "training round 2" in site.run("logs", job.name)
