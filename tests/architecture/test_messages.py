@@ -27,7 +27,7 @@ SEARCHES = {
     OPERATOR + "resources/diagnosis.py": FOREIGN,
     RUNTIME + "base/text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
-    OPERATOR + "engine/reconcile.py": FOREIGN,
+    OPERATOR + "engine/optional_status.py": FOREIGN,
     OPERATOR + "hub_api/server.py": FOREIGN,
     OPERATOR + "install_check.py": FOREIGN,
     OPERATOR + "kube/cluster.py": FOREIGN,

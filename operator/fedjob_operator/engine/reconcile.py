@@ -12,7 +12,6 @@ replaced, so this case is checked with the API server too.
 from __future__ import annotations
 
 import logging
-import re
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -39,6 +38,7 @@ from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
 from .histories import Histories
 from .ledgers import Ledgers
+from .optional_status import omit_undeclared
 from .studies import Studies
 from .workqueue import WorkQueue
 
@@ -49,9 +49,6 @@ _PANIC_SECONDS = 300.0
 _ALONE_SECONDS = 5.0
 _UNSIGNED_SECONDS = 5.0  # the watch may deliver a job after its assignment
 _OUTDATED_SECONDS = 1.0  # in case the watch is slow
-_INFORMATIVE = re.compile(
-    r"\.status\.(progress|outputs|failureValues|decidedBy)(?:\.warnings)?: field not declared in schema"
-)
 
 
 class Outdated(Exception):  # noqa: N818 - what was found
@@ -282,8 +279,9 @@ class Reconciler:
         try:
             written = await self.cluster.apply(with_status(raw, status), status=True)
         except ApiError as e:
-            if unknown := status.keys() & _INFORMATIVE.findall(e.message):  # the definition is of an earlier release
-                return await self._write_status(key, raw, {k: v for k, v in status.items() if k not in unknown})
+            declared = omit_undeclared(status, e.message)
+            if declared != status:
+                return await self._write_status(key, raw, declared)
             result = "conflict" if e.conflict or e.gone else "invalid" if e.status == 422 else "failed"
             self.metrics.status_writes.labels(key.controller, result).inc()
             if e.gone or e.conflict:

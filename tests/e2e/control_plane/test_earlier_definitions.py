@@ -14,6 +14,7 @@ import yaml
 from e2e.conftest import install
 from e2e.control_plane.operator.conftest import ROOT, SYSTEM, Kubelet, TheJob, allow_all, grant_rights
 from fedjob.local.ports import reserve_port
+from fedjob.telemetry import missing_sites
 from fedjob.telemetry.site_record import SiteRecord
 from fedjob_operator import names
 from harness import releases
@@ -58,6 +59,35 @@ def _counts_are_left_out(admin: Any, spec: dict[str, Any]) -> None:
     kubelet.run(names.SERVER, 1)
     kubelet.end(kubelet.run(names.CLIENT, 3)[0], 0, SiteRecord(1, 2, 3).line())
     until("the script's end", lambda: "Succeeded" in str([raw["status"] for raw in admin.list(names.SITE_JOB)]))
+
+
+@pytest.mark.nightly
+def test_a_job_that_lacks_a_site_completes_with_the_definitions_of_0_4(tmp_path):
+    old = releases.unpack(releases.V0_4, tmp_path / "old")
+    with control_plane(Path(os.environ["FEDJOB_CONTROL_PLANE"])) as plane:
+        admin = plane.user(ADMIN)
+        for path in sorted((old / "crds").glob("*.yaml")):
+            install(admin, yaml.safe_load(path.read_text()))
+        grant_rights(admin, old)
+        allow_all(admin, "default")
+        for site in "abc":
+            admin.create(names.FEDERATED_SITE, SYSTEM, site, spec={"approved": True, "allowedNamespaces": ["default"]})
+        sites = [{"name": "a"}, {"name": "b"}, {"name": "c", "data": "unknown"}]
+        spec = {"workflow": {"rounds": 1}, "trainer": {"command": ["train"]}, "sites": sites}
+        admin.create(names.FEDERATED_JOB, "default", "digits", spec=spec)
+        options = ["--namespace", SYSTEM, "--identity", "a", "--runtime-image", "example/runtime:1"]
+        operator = begin(options, plane.kubeconfig(OPERATOR), tmp_path / "log", reserve_port(), reserve_port())
+        try:
+            job, kubelet = TheJob(admin, "default", "digits"), Kubelet(admin, "default")
+            [server] = kubelet.run(names.SERVER, 1)
+            for pod in (*kubelet.run(names.CLIENT, 2), server):
+                kubelet.end(pod, 0)
+            until("the result", lambda: job.status["state"] == "Complete")
+            assert [site.name for site in missing_sites.find_in_resource(job.raw)] == ["c"]
+            assert "siteSummary" in job.status
+            assert "not declared in schema" not in operator.log.read_text()
+        finally:
+            operator.kill()
 
 
 @pytest.mark.nightly
