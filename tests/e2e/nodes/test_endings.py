@@ -26,7 +26,7 @@ ENDINGS = {
     "never-joins": ("print('hello')", "the script ended without training: call fedjob.init(), then receive and send"),
     "never-answers": (f"{JOIN}fedjob.receive()", f"the script ended after fedjob.init() without a result: {LOOP}"),
     "ends-early": (JOIN + ANSWER, f"the script ended after 1 round, before the job: {LOOP}"),
-    "cannot-import": ("import nosuchmodule", "No module named 'nosuchmodule' (1 restart used up)"),
+    "cannot-import": ("import nosuchmodule", "No module named 'nosuchmodule' (before it joined the job)"),
     "raises": (f"{JOIN}fedjob.receive()\nraise ValueError('no data')", "ValueError: no data (1 restart used up)"),
     "exits": ("import sys; print('no licence'); sys.exit(3)", "exit code 3: no licence (1 restart used up)"),
     "crashes": ("import ctypes; ctypes.string_at(0)", "signal SIGSEGV (1 restart used up)"),
@@ -36,6 +36,11 @@ WITHHELD = {
     ": No module named 'nosuchmodule'": ", at train.py:1",
     ": no data": ", at train.py:4",
     ": no licence": "",
+}
+# Only a local run knows that no site's script can start, and skips the restarts.
+RESTARTED = {
+    "the script starts at no site": "0 of 1 sites remain, quorum is 1",
+    "before it joined the job": "1 restart used up",
 }
 IN_CI = ("raises",)
 SECONDS = 120.0  # for all of them concurrently; a single one takes about ten
@@ -80,7 +85,7 @@ def test_an_end_is_told_in_the_same_words_here_and_there(
     local_reason, expected = run_here(name, tmp_path)
     assert reason == local_reason == "QuorumUnreachable"
     assert ENDINGS[name][1] in expected
-    for text, instead in WITHHELD.items():
+    for text, instead in (WITHHELD | RESTARTED).items():
         expected = expected.replace(text, instead)
     assert message == expected
 

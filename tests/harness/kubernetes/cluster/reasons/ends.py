@@ -72,7 +72,7 @@ _COMPLETE = (
     ),
     Case(
         Told("FederatedJob", "Complete", "EvaluationIncomplete"), "a script that cannot evaluate",
-        (_FIRST, "there is no validation data"),
+        (_FIRST, "AssertionError, at train.py"),
         spec={
             "code": scripts.CANNOT_EVALUATE, "workflow": {"rounds": 1, "options": {"evaluate": True}},
             "failurePolicy": {"siteRestarts": 0, "siteLostSeconds": 5},
