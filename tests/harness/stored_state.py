@@ -47,6 +47,16 @@ def read_record(run: Callable[..., str]) -> dict[str, Any]:
     }
 
 
+def read_study(run: Callable[..., str], study: str) -> dict[str, Any]:
+    """Return the history of decisions and an approved study, which homes have since 0.5.0."""
+    records = json.loads(run("approvals", "--history", "-o", "json"))["records"]
+    terms = json.loads(run("approvals", study, "-o", "json"))
+    return {
+        "history": [{key: record[key] for key in ("job", "decision", "by", "digest")} for record in records],
+        **{key: terms[key] for key in ("id", "title", "until", "maxJobs", "usedJobs", "image")},
+    }
+
+
 def check_home(archive: Path, folder: Path) -> None:
     """Assert that today's commands read in a stored home what those of its release have read."""
     home = releases.extract(archive, folder / "home")
@@ -61,4 +71,6 @@ def check_home(archive: Path, folder: Path) -> None:
         {"charged": True, "waiting": False},
     )
     assert list(home.rglob("*.jsonl.gz")), "an audit archive"
+    if study := stored.pop("study", None):
+        assert read_study(run, study["id"]) == study
     assert read_record(run) == stored

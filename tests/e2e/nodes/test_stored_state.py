@@ -38,29 +38,42 @@ def test_a_backup_has_a_complete_job_a_running_one_and_a_machine(consortium, sit
     releases.write_archive(FOLDER / releases.HUB_BACKUP, tmp_path / "backup")
 
 
-def test_a_home_has_an_audit_archive_a_charged_job_and_a_waiting_one(consortium, site, tmp_path):
-    def describe(name):
+def test_a_home_has_an_audit_archive_a_charged_job_a_waiting_one_and_a_study(consortium, site, tmp_path):
+    def run(*words):
+        return site.host.run("fedjob-site", *words, code=None).stdout
+
+    def describe(name, image=IMAGE, **spec):
         files = {"train.py": stored_state.SCRIPT, "first.py": "import numpy\nmodel = {'w': numpy.zeros(4, 'float32')}"}
         document = describe_job(
-            name, IMAGE, stored_state.SCRIPT, {site.name: BUDGETED_DATA},
+            name, image, stored_state.SCRIPT, {site.name: BUDGETED_DATA},
             trainer={"files": files}, model={"initial": {"object": "first:model"}},
-            privacy={"differential": {"unit": "Site", "epsilon": 3, "clip": 1}},
+            privacy={"differential": {"unit": "Site", "epsilon": 3, "clip": 1}}, **spec,
         )  # fmt: skip
         document["spec"]["sites"][0]["examples"] = 100
         return document
 
     site.archive_old_entries()
-    with consortium.submit(describe("charged")) as charged, consortium.submit(describe("waiting")) as waiting:
-        for job in (charged, waiting):
+    pinned = consortium.images.pin("server")
+    site.run("load", site.host.share(*consortium.images.archives_of("server")), pinned)
+    with (
+        consortium.submit(describe("charged")) as charged,
+        consortium.submit(describe("waiting")) as waiting,
+        consortium.submit(describe("fold", pinned, study={"title": "Folds", "scope": {"maxJobs": 2}})) as fold,
+    ):
+        for job in (charged, waiting, fold):
             job.wait("to wait for approval", lambda job=job: "NeedsApproval" in str(job.raw.get("status")))
-        digest = json.loads(site.host.run("fedjob-site", "approvals", charged.name, "-o", "json").stdout)["digest"]
+        digest = json.loads(run("approvals", charged.name, "-o", "json"))["digest"]
         site.run("approve", charged.name, "--digest", digest)
         charged.complete()
-        until("the container to go", lambda: not any(site.home.glob("pods/*")))
+        digest = json.loads(run("approvals", fold.name, "-o", "json"))["studyApproval"]["digest"]
+        study = json.loads(run("approve", fold.name, "--digest", digest, "-o", "json"))["study"]
+        fold.complete()
+        until("the containers to go", lambda: not any(site.home.glob("pods/*")))
         site.host.kill(SERVICE)
 
-    record = stored_state.read_record(lambda *words: site.host.run("fedjob-site", *words, code=None).stdout)
-    assert "ε 3/8" in record["budgets"]
+    record = stored_state.read_record(run) | {"study": stored_state.read_study(run, study)}
+    assert "ε 4.45/8" in record["budgets"]  # two Gaussian releases of ε 3, composed
+    assert (record["study"]["usedJobs"], len(record["study"]["history"])) == (1, 2)
     (site.home / stored_state.RECORD).write_text(json.dumps(record, indent=1))
     releases.write_archive(FOLDER / releases.SITE_HOME, site.home)
     stored_state.check_home(FOLDER / releases.SITE_HOME, tmp_path)
