@@ -219,9 +219,7 @@ def test_a_job_that_is_approved_changed_denied_and_allowed_again(
     assert names.DENIAL_REASON_ANNOTATION not in site.site_job()["metadata"]["annotations"]
     site.kubelet.run(CLIENT, 1)
 
-    job.edit(suspend=True)
-    until("the server to stop", lambda: "Suspend" in job.condition("Admitted")[1])
-    site.kubelet.end(site.kubelet.pods(SERVER)[0], 75)
+    job.edit(suspend=True)  # the server has reported no round, so the operator stops it at once
     until("the pods to go", lambda: site.kubelet.bury() or job.condition("Suspended")[0] == "True")
     site.change_script(job, "print()\nupload()\n")
     page = site.run("approvals", "digits").stdout
