@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -17,6 +16,7 @@ from . import names
 from .controllers.common.conditions import State
 from .controllers.sitepolicy.budgets import spending
 from .controllers.sitepolicy.status import policy_status
+from .engine.optional_status import find_undeclared
 from .kube.cache import POLICY_NAME, Place, Store, place_of
 from .kube.cluster import ApiError, Cluster
 from .kube.namespace_access import NamespaceAccess
@@ -29,7 +29,6 @@ log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 5.0  # a hundred jobs that start together cause a few writes, not a hundred
 _REFUSED_SECONDS = 300.0  # a Role of an older version lacks this permission; the rest of the operator can do without it
-_UNDECLARED = re.compile(r"\.status\.(\w+): field not declared in schema")
 
 
 @dataclass
@@ -65,7 +64,7 @@ class SiteStatusWriter:
         except ApiError as e:
             if e.conflict or e.gone:
                 return  # the object has changed; the next check sees it
-            if undeclared := status.keys() & _UNDECLARED.findall(e.message):
+            if undeclared := status.keys() & find_undeclared(e.message):
                 log.warning("the definition of %s lacks status.%s; upgrade the CRDs", place[0], min(undeclared))
                 self._undeclared |= {(place[0], name): now + _REFUSED_SECONDS for name in undeclared}
                 await self._write(raw, status)

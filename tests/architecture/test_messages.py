@@ -34,7 +34,6 @@ SEARCHES = {
     OPERATOR + "kube/site_key.py": REPETITION,
     OPERATOR + "resources/observed.py": FOREIGN,
     OPERATOR + "resources/shortage.py": FOREIGN,
-    OPERATOR + "site_status.py": FOREIGN,
     "operator/fedjob_site/rehearsal/containers.py": REPETITION,
     RUNTIME + "api/misfit.py": "guesses from a script's error, for a hint; a test raises the client's own errors",
     RUNTIME + "api/refusal.py": f"{FOREIGN}, and {SHARED}",

@@ -20,9 +20,14 @@ _OPTIONAL_PATHS: Final = (
 _UNDECLARED: Final = re.compile(r"\.status\.([\w.]+): field not declared in schema")
 
 
+def find_undeclared(message: str) -> list[str]:
+    """Return the paths of the status fields that the API server's error message calls undeclared."""
+    return _UNDECLARED.findall(message)
+
+
 def omit_undeclared(status: Manifest, message: str) -> Manifest:
     """Return a status without the optional fields that the API server's error message calls undeclared."""
-    undeclared = _UNDECLARED.findall(message)
+    undeclared = find_undeclared(message)
     for path in _OPTIONAL_PATHS:
         if any(field == path or field.startswith(f"{path}.") for field in undeclared):
             status = _omit(status, path)
