@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -61,6 +62,28 @@ def _counts_are_left_out(admin: Any, spec: dict[str, Any]) -> None:
     until("the script's end", lambda: "Succeeded" in str([raw["status"] for raw in admin.list(names.SITE_JOB)]))
 
 
+def _a_quorum_starts_the_job(admin, spec):
+    def find_request(site):
+        for raw in admin.list(names.SITE_JOB, "default"):
+            asks = re.search(r"digest: (\w{64})", str(raw.get("status")))
+            if asks and raw["metadata"]["name"].startswith(f"fj-asked-{site}-"):
+                return raw["metadata"]["name"], asks[1]
+        return None
+
+    def approve(site):
+        name, digest = until(f"site {site} to ask", lambda: find_request(site))
+        admin.patch(names.SITE_JOB, "default", name, {"spec": {"approval": {"decision": "Approved", "digest": digest}}})
+
+    [rule] = admin.get(names.SITE_POLICY, "default", "default")["spec"]["rules"]
+    admin.patch(names.SITE_POLICY, "default", "default", {"spec": {"rules": [rule | {"approval": "Manual"}]}})
+    admin.create(names.FEDERATED_JOB, "default", "asked", spec=spec)
+    job = TheJob(admin, "default", "asked")
+    approve("a")
+    approve("b")
+    until("the job to start", lambda: job.condition("Admitted")[0] == "True")
+    assert find_request("c"), "the third site has not decided"
+
+
 @pytest.mark.nightly
 def test_a_job_that_lacks_a_site_completes_with_the_definitions_of_0_4(tmp_path):
     old = releases.unpack(releases.V0_4, tmp_path / "old")
@@ -85,6 +108,7 @@ def test_a_job_that_lacks_a_site_completes_with_the_definitions_of_0_4(tmp_path)
             until("the result", lambda: job.status["state"] == "Complete")
             assert [site.name for site in missing_sites.find_in_resource(job.raw)] == ["c"]
             assert "siteSummary" in job.status
+            _a_quorum_starts_the_job(admin, spec | {"sites": [{"name": site} for site in "abc"]})
             assert "not declared in schema" not in operator.log.read_text()
         finally:
             operator.kill()
