@@ -174,8 +174,8 @@ OUT_OF_MEMORY = "raise torch.OutOfMemoryError('CUDA out of memory')"
 @pytest.mark.parametrize(
     ("processes", "how", "before", "said"),
     [
-        (4, OUT_OF_MEMORY, "", "rank 3: torch.OutOfMemoryError: CUDA out of memory"),
-        (2, OUT_OF_MEMORY, "fail()", "rank 1: torch.OutOfMemoryError: CUDA out of memory"),
+        (4, OUT_OF_MEMORY, "", "rank 3: OutOfMemoryError: CUDA out of memory"),
+        (2, OUT_OF_MEMORY, "fail()", "rank 1: OutOfMemoryError: CUDA out of memory"),
         (2, "os.kill(os.getpid(), signal.SIGKILL)", "", "rank 1: killed by signal 9"),
     ],
 )

@@ -52,7 +52,7 @@ ANNOUNCE = wire.Frame(
 CHUNK = wire.Frame(chunk=wire.Chunk(part=0, offset=0, digest=PIECE.digest, data=FILE))
 ALLOWED = (
     "run/state/round-000001/", "run/state/recycled/", "run/state/job.json", "run/state/model", "run/metrics.jsonl",
-    "run/state/warnings.json", "run/state/.warnings.json", "run/state/deltas/",
+    "run/state/warnings.json", "run/state/.warnings.json", "run/state/deltas/", "run/state/deliveries.json",
 )  # fmt: skip
 HELLO = wire.Upward(hello=wire.Hello(attempt=1, version="1"))
 FRAMES = st.one_of(

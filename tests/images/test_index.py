@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -20,7 +21,9 @@ HASH = re.compile(r"sha256:[0-9a-f]{64}")
 def uv(*arguments: str) -> str:
     """Run uv and return its output. Skip the test if no index is reachable."""
     command = [str(Path(sys.executable).with_name("uv")), "pip", *arguments]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=120)
+    # A local wheel of PyTorch for CPU would take precedence over the index.
+    env = {name: value for name, value in os.environ.items() if name != "UV_FIND_LINKS"}
+    done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False, timeout=120)
     if "Failed to fetch" in done.stderr:
         pytest.skip(f"no package index is reachable: {done.stderr.strip().splitlines()[-1]}")
     assert done.returncode == 0, done.stderr

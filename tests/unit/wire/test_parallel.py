@@ -182,6 +182,11 @@ def test_interrupted_and_finished_transfers_leave_no_chunks_or_descriptors(job):
     def interrupt(*_):
         raise KeyboardInterrupt
 
+    def count_chunks():
+        return sum(type(each) is Chunk for each in gc.get_objects())
+
+    gc.collect()
+    chunks_of_other_tests = count_chunks()
     job.join()
     job.receive()
     gc.collect()
@@ -193,7 +198,7 @@ def test_interrupted_and_finished_transfers_leave_no_chunks_or_descriptors(job):
                 job.site.fetch(job.task.parts[0], interrupt)
             job.receive()
         job.send()
-        assert sum(type(each) is Chunk for each in gc.get_objects()) < 8
+        assert count_chunks() < chunks_of_other_tests + 8
     finally:
         gc.enable()
     assert len(os.listdir("/proc/self/fd")) < descriptors + 8  # noqa: PTH208
