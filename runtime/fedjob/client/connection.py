@@ -227,6 +227,7 @@ class ServerConnection:
                 if not table.complete:
                     raise TransportError(f"the server ended {part.name} after {table.held} of {part.size} bytes")
             except TransportError as e:
+                _drop_frames(e)
                 self._back_off(outage, e)
         if table.object_digest() != part.digest:
             found = table.object_digest()
@@ -270,6 +271,7 @@ class ServerConnection:
             try:
                 return self._upload(result, parts, outage)
             except TransportError as e:
+                _drop_frames(e)
                 if result.failure is not None:
                     raise result.failure from None
                 if self.is_over(announce.key):
@@ -610,3 +612,8 @@ def _rest(line: queue.SimpleQueue[wire.Upward | None]) -> list[wire.Upward]:
                 found.append(event)
     line.put(None)  # gRPC's thread may still wait for it
     return found
+
+
+def _drop_frames(error: TransportError) -> None:
+    """Break the cycle between an error and its transfer's frames, which holds a model until a garbage collection."""
+    error.__traceback__ = None

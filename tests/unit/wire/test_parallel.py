@@ -5,6 +5,7 @@ import contextlib
 import gc
 import os
 import threading
+import weakref
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
@@ -141,6 +142,26 @@ def test_both_directions_use_several_connections_of_a_proxy_and_survive_their_fa
     wait_until(lambda: job.coordinator.sites()[0].state == "Training")
     job.send()
     assert all(each.struck.is_set() for each in armed)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("latency", [pytest.param(0, id="one connection"), pytest.param(0.02, id="several")])
+def test_resumed_transfers_release_their_tensors_without_a_garbage_collection(job, latency):
+    job.line.latency = latency
+    job.join()
+    cuts = [job.line.arm(Cut((), "RST", direction, 2 << 20)) for direction in ("down", "up")]
+    decoder, update = Decoder({"w": "numpy"}), job.values + 1
+    references = [weakref.ref(decoder), weakref.ref(update)]
+    gc.disable()
+    try:
+        job.site.fetch(job.task.parts[0], decoder.write_at)
+        header = Header(base=job.file.digest)
+        assert job.site.submit(*messages.announce(job.task, header, {"params": flatten({"w": update})})).accepted
+        del decoder, update
+        assert all(cut.struck.is_set() for cut in cuts)
+        wait_until(lambda: all(reference() is None for reference in references))
+    finally:
+        gc.enable()
 
 
 @pytest.mark.integration

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import queue
 import threading
@@ -70,7 +71,14 @@ class Stream:
         self.is_closed = True
         if self.requests:
             self._call.cancel()
+            self._drop_unsent()
         self._outbox.put(())
+
+    def _drop_unsent(self) -> None:
+        """Empty the queue: its iterators refer to their sender, and that cycle would keep the sender's tensors."""
+        with contextlib.suppress(queue.Empty):
+            while True:
+                self._outbox.get_nowait()
 
     def _read(self, report: Callable[[Event], None]) -> None:
         error = TransportError("the server has ended the transfer")
