@@ -10,7 +10,8 @@ SCRIPT = """
 import fedjob
 fedjob.init()
 age = ["old"] * 40 if fedjob.get_site_name() == "b" else range(40, 80)
-fedjob.send_statistics({"Größe (cm)": range(150, 190), "age": age})
+height = range(150, 190) if fedjob.get_site_name() == "b" else range(152, 192)
+fedjob.send_statistics({"Größe (cm)": height, "age": age})
 """
 
 
@@ -34,6 +35,6 @@ def test_a_site_declines_a_column_without_restarts_and_another_feature_is_comput
 
     second = fedjob.run(job("Größe (cm)"), resume=True)
     height = second.statistics["Größe (cm)"]
-    assert (height["overall"]["count"], height["overall"]["mean"], height["leftOut"]) == (80, 169.5, [])
+    assert (height["overall"]["count"], height["overall"]["mean"], height["leftOut"]) == (80, 170.5, [])
     assert json.loads((second.folder / "status.json").read_text())["warnings"] == []
     assert list(json.loads((second.folder / "statistics-attempt-1.json").read_text())) == ["age"]
