@@ -6,6 +6,7 @@ FOLDER has SITE-N.npy: the bits of the weights that a site returns in round N.
 import hashlib
 import os
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -32,7 +33,7 @@ def report_last_model(params, site, number):
         digest.update(params[name].view(np.uint8))
     Path(os.environ["BENCH_MARKS"]).with_name(f"{site}.sha256").write_text(digest.hexdigest(), encoding="utf-8")
     mark("hashed", site, number)
-    wait_for_go()  # until the benchmark ends the job
+    threading.Event().wait()  # until the benchmark ends the job; `wait_for_go` would take a slower site's permission
 
 
 with fedjob.init():
