@@ -316,11 +316,16 @@ table = {"age": age, "rare": rare, "y": age % 7, "sex": ["f", "m"] * 20 + ["f"]}
 
 @pytest.mark.nightly
 def test_a_site_keeps_the_coefficients_of_a_regression(new_job):
-    options = {"family": "Linear", "outcome": "y", "predictors": [{"name": "age"}]}
+    names = [f"marker {number}" for number in range(20)]
+    script = f"""
+import numpy as np, fedjob
+fedjob.init()
+random = np.random.default_rng(list(fedjob.get_site_name().encode()))
+fedjob.fit_regression({{name: random.normal(size=400) for name in ["y", *{names}]}})
+"""
+    options = {"family": "Linear", "outcome": "y", "predictors": [{"name": name} for name in names]}
     workflow = {"type": "Regression", "rounds": 1, "options": options}
-    run, outputs = run_with_policy(
-        new_job, ["north", "south"], TABLE + "fedjob.fit_regression(table)", workflow=workflow
-    )
+    run, outputs = run_with_policy(new_job, ["north", "south"], script, workflow=workflow)
     for folder in outputs.values():
         assert (folder / "tables.csv").read_bytes() == (run.folder / "tables.csv").read_bytes()
 

@@ -54,6 +54,13 @@ def test_every_text_of_every_message_is_one_harmless_line(kind: Descriptor, text
         assert arrived == (text if field in JSON else one_line(text, SENTENCE.value))
 
 
+def test_long_documents_arrive_whole() -> None:
+    text = "x" * 2 * SENTENCE.value
+    end, offer = wire.End(tables=text), wire.FinalModel(description=text)
+    for sent in (wire.Downward(end=end), wire.Downward(final_model=offer)):
+        assert read_message(wire.Downward, sent.SerializeToString()) == sent
+
+
 def test_what_is_harmless_arrives_as_it_was_sent() -> None:
     sent = wire.Downward(task=wire.Task(key=wire.Key(kind="Train", round=3), parts=[wire.Part(name="params", size=9)]))
     assert read_message(wire.Downward, sent.SerializeToString()) == sent

@@ -13,8 +13,11 @@ from ...api.limits import SENTENCE
 from ...base.text.sanitize import one_line
 
 M = TypeVar("M", bound=Message)
-# Fields left as they are: the JSON parser's caller validates them.
-JSON = frozenset({"fedjob.v1.Announce.header", "fedjob.v1.Task.header", "fedjob.v1.Relayed.header"})
+# Fields with JSON, plain or packed, are left as they are: the parser's caller bounds and validates them.
+JSON = frozenset(
+    f"fedjob.v1.{name}"
+    for name in ("Announce.header", "Task.header", "Relayed.header", "End.tables", "FinalModel.description")
+)
 
 
 def read_message(kind: type[M], data: bytes) -> M:
