@@ -196,7 +196,7 @@ kms:
 gateway:
   # HOST:PORT at which sites in other clusters reach the hub. Empty: no gateway is installed.
   address: ""
-  # Number of replicas.
+  # Number of replicas. Each uses at most one core.
   replicas: 2
   image:
     # Registry. Empty: same as `image.registry`.

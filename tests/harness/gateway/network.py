@@ -58,18 +58,18 @@ class Network:
         return f"{self.subnet}.{number}"
 
     @contextlib.contextmanager
-    def gateway(self) -> Iterator[subprocess.Popen[str]]:
-        """Run the container's command. Its output is in `log`."""
+    def gateway(self, number: int = 1) -> Iterator[subprocess.Popen[str]]:
+        """Run the container's command. Its output is in `log`. number: of its address; sites connect to 1."""
         assert self._config.count("parse-resolv-conf") == 1
         server = f"nameserver test {self.host(2)}:{self.names.port}"
         (self.folder / _FILE).write_text(self._config.replace("parse-resolv-conf", server))
         command = [str(self.folder / _FILE) if part.endswith(_FILE) else part for part in self._container["command"]]
-        variables = {v["name"]: v.get("value", self.address) for v in self._container["env"]}  # POD_IP has no value
+        variables = {v["name"]: v.get("value", self.host(number)) for v in self._container["env"]}  # POD_IP has none
         path = os.pathsep.join((os.environ["PATH"], "/usr/sbin"))
-        with (self.folder / "log").open("w") as log:
+        with (self.folder / "log").open("w" if number == 1 else "a") as log:
             process = subprocess.Popen(command, env={**variables, "PATH": path}, stdout=log, stderr=log, text=True)
         try:
-            until("the gateway", lambda: process.poll() is not None or self.get("/healthz"))
+            until("the gateway", lambda: process.poll() is not None or self.get("/healthz", number))
             assert process.poll() is None, self.log
             yield process
         finally:
@@ -81,9 +81,9 @@ class Network:
         """The gateway's output."""
         return (self.folder / "log").read_text()
 
-    def get(self, path: str) -> str:
+    def get(self, path: str, number: int = 1) -> str:
         """Return a page from the port for metrics and probes, "" if nothing listens."""
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{self.address}:8404{path}") as page:
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{self.host(number)}:8404{path}") as page:
             return str(page.read().decode())
         return ""
 

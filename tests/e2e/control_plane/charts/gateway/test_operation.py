@@ -7,6 +7,7 @@ import itertools
 import re
 import signal
 import ssl
+import time
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import until
 
 ENROLMENT = f"enrol.{DOMAIN}"
+[STOP] = re.findall(r"^STOPSIGNAL (\w+)$", (ROOT / "images" / "gateway" / "Containerfile").read_text(), re.M)
 
 
 def test_sites_reach_the_leader_and_follow_it(network: Network) -> None:
@@ -73,17 +75,34 @@ def _await_leader(network: Network) -> None:
 
 
 def test_open_streams_survive_a_stop(helm: Helm, tmp_path: Path) -> None:
-    [stop] = re.findall(r"^STOPSIGNAL (\w+)$", (ROOT / "images" / "gateway" / "Containerfile").read_text(), re.M)
     with Network(tmp_path, helm) as network, network.gateway() as process:
         network.job("fj-digits-1")
         name = f"fj-digits-1.team-a.jobs.{DOMAIN}"
         with network.connect(name) as stream:
-            process.send_signal(signal.Signals[stop])
+            process.send_signal(signal.Signals[STOP])
             until("the signal to arrive", lambda: "stop" in network.log.lower())
             assert network.reached(name), "nodes still send new connections to a pod that is ending"
             until("the end of new connections", lambda: _is_closed(network))
             assert stream.echo()
         assert process.wait(30) == 0
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(600)
+def test_idle_gateways_exit_after_a_stop_while_the_operator_is_replaced(helm: Helm, tmp_path: Path) -> None:
+    """With several threads, HAProxy 2.6 hangs in about one of a hundred such stops."""
+    with Network(tmp_path, helm) as network:
+        for name in "abcd":
+            network.replica(name)
+        replicas = itertools.cycle(itertools.combinations(network.names.records[network.operator], 2))
+        for _ in range(5):
+            with contextlib.ExitStack() as stack:
+                gateways = [stack.enter_context(network.gateway(number)) for number in range(100, 200)]
+                for process in gateways:
+                    process.send_signal(signal.Signals[STOP])
+                    network.names.records[network.operator] = list(next(replicas))
+                    time.sleep(0.05)  # spreads the stops over the phases of health checks and DNS queries
+                assert [process.wait(30) for process in gateways] == [0] * len(gateways)
 
 
 def _is_closed(network: Network) -> bool:
