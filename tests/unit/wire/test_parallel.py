@@ -162,6 +162,7 @@ def test_resumed_transfers_release_their_tensors_without_a_garbage_collection(jo
         wait_until(lambda: all(reference() is None for reference in references))
     finally:
         gc.enable()
+    wait_until(lambda: job.means)
 
 
 @pytest.mark.integration

@@ -71,14 +71,8 @@ class Stream:
         self.is_closed = True
         if self.requests:
             self._call.cancel()
-            self._drop_unsent()
+            drain(self._outbox)  # its iterators refer to their sender, and that cycle would keep the sender's tensors
         self._outbox.put(())
-
-    def _drop_unsent(self) -> None:
-        """Empty the queue: its iterators refer to their sender, and that cycle would keep the sender's tensors."""
-        with contextlib.suppress(queue.Empty):
-            while True:
-                self._outbox.get_nowait()
 
     def _read(self, report: Callable[[Event], None]) -> None:
         error = TransportError("the server has ended the transfer")
@@ -90,3 +84,10 @@ class Stream:
             e.with_traceback(None)  # the error is the call itself, so its frames would form a cycle
         finally:
             report(Event(self, error, time.monotonic()))
+
+
+def drain(waiting: queue.Queue[Any] | queue.SimpleQueue[Any]) -> None:
+    """Discard everything in a queue."""
+    with contextlib.suppress(queue.Empty):
+        while True:
+            waiting.get_nowait()

@@ -21,7 +21,7 @@ from ..objects.schedule import Request, Schedule
 from ..objects.windows import MOST_CHUNKS
 from .lease import Lease
 from .status import Gone, PermissionDenied
-from .streams import Calls, Event, Method, Stream
+from .streams import Calls, Event, Method, Stream, drain
 
 _TICK_SECONDS = 0.05
 _NEWEST_WEIGHT = 0.25  # in the moving average of a chunk's size
@@ -158,9 +158,7 @@ class Transfer:
         for stream in self.streams.values():
             stream.close()
         self.streams.clear()
-        with contextlib.suppress(queue.Empty):
-            while True:
-                self._events.get_nowait()
+        drain(self._events)
 
     def _report(self, event: Event) -> None:
         if not self._is_closed:
