@@ -184,8 +184,8 @@ def test_the_first_error_of_a_rank_is_in_the_status(run, tmp_path, processes, ho
         run(FAILS.format(how=how, before=before), processes=processes)
     [folder] = (tmp_path / "runs").glob("j-*")
     assert said in (folder / "status.json").read_text("utf-8")
-    tail = (folder / "logs" / "a.log").read_bytes()[-2048:].decode()  # all that the kubelet keeps of a log
-    assert last_error(tail) in (said, "a rank exited with code 1")
+    tail = (folder / "logs" / "a.log").read_bytes()[-2048:]  # all that the kubelet keeps, even if it splits a character
+    assert last_error(tail.decode(errors="replace")) in (said, "a rank exited with code 1")
 
 
 @pytest.mark.nightly
