@@ -14,9 +14,10 @@ pytestmark = pytest.mark.integration
 SERVERS = ["today", "release"]
 # The sites whose version is not the server's. With one of them, the masks of both versions must cancel.
 OTHER_SITES = ["a", pytest.param("abc", marks=pytest.mark.nightly)]
+EARLIER = [pytest.param(each, marks=pytest.mark.nightly) for each in (releases.V0_4, releases.V0_3)]
 
 
-@pytest.fixture(scope="module", params=[releases.LATEST, pytest.param(releases.V0_3, marks=pytest.mark.nightly)])
+@pytest.fixture(scope="module", params=[releases.LATEST, *EARLIER])
 def release(request):
     return request.param
 
@@ -59,7 +60,7 @@ def test_the_model_does_not_depend_on_the_version_of_the_sites(job_file, server,
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [releases.LATEST], indirect=True)
+@pytest.mark.parametrize("release", [releases.LATEST, releases.V0_4], indirect=True)
 @pytest.mark.parametrize("server", SERVERS)
 def test_a_masked_regression_does_not_depend_on_the_version_of_a_site(server, run_mixed):
     mixed, uniform = (run_mixed("regression.yaml", server, other_sites) for other_sites in ("a", ""))

@@ -21,7 +21,7 @@ WORKFLOWS = [kind.model_fields["type"].default for kind in get_args(get_args(api
 # Workflow -> why its results cannot be compared: it is not repeatable, or newer than the release.
 # FedBuff is compared with a buffer of all sites; a smaller one takes updates in their order of arrival.
 # Differential privacy is never repeatable, so test_stored_runs.py checks what it has spent instead.
-LEFT_OUT = {"CustomAggregator": "no release has it yet"}
+LEFT_OUT = {}
 
 TREES = {"maxDepth": 3, "bins": 16}
 REGRESSION = yaml.safe_load((releases.JOBS / "regression.yaml").read_text())["spec"]["workflow"]["options"]
@@ -29,6 +29,7 @@ REGRESSION = yaml.safe_load((releases.JOBS / "regression.yaml").read_text())["sp
 NEEDS = {
     "BoostedTrees": {"script": "trees.py rare", "workflow": {"options": TREES}},
     "Custom": {"workflow": {"file": "flow.py"}},
+    "CustomAggregator": {"workflow": {"file": "middle.py"}},
     "Krum": {"sites": "abcde"},
     "Regression": {"script": "regress.py", "workflow": {"rounds": 1, "options": REGRESSION}},
     "Split": {"script": "halves.py", "workflow": {"options": {"top": "c"}}},
@@ -45,11 +46,6 @@ SETTINGS = {
     "best": {"model": {"best": {"metric": "loss", "goal": "Minimize"}}},
     "aggregators": {"server": {"aggregators": 2, "summation": "InOrder"}},
 }
-# In 0.4.0, the checkpoints of these jobs hold 16-bit tensors as float32, so they have other digests.
-NARROWER_CHECKPOINTS = {
-    "FedAvg", "FedAvg-best", "FedAvg-aggregators", "FedProx", "Ditto", "Median", "TrimmedMean", "Cyclic",
-    "CrossSiteEvaluation",
-}  # fmt: skip
 RESULT_FILES = ("model.safetensors", "model.json", "best.safetensors", "statistics.json", "tables.csv")
 
 
@@ -146,10 +142,6 @@ def read_results(folder):
     return results
 
 
-def omit_checkpoints(results):
-    return {name: value for name, value in results.items() if not name.startswith("checkpoint of")}
-
-
 def test_every_workflow_has_a_valid_job_or_a_reason():
     assert [name for name, job in JOBS.items() if not is_valid(job)] == []
     assert set(NEEDS) | set(LEFT_OUT) <= set(WORKFLOWS)
@@ -162,8 +154,7 @@ def test_every_workflow_has_a_valid_job_or_a_reason():
 def test_a_job_gives_the_results_of_the_release_also_if_its_server_is_killed(name, release, tmp_path):
     expected = run(release, prepare(tmp_path / "release", JOBS[name]))
     results = run(releases.ROOT, prepare(tmp_path / "undisturbed", JOBS[name]))
-    assert omit_checkpoints(results) == omit_checkpoints(expected)
-    assert results == expected or name in NARROWER_CHECKPOINTS
+    assert results == expected
     assert run_with_killed_server(prepare(tmp_path / "killed", JOBS[name])) == results
 
 

@@ -62,6 +62,12 @@ def release(tmp_path_factory):
     return releases.unpack(releases.LATEST, tmp_path_factory.mktemp("release"))
 
 
+@pytest.fixture(scope="module")
+def release_0_4(tmp_path_factory):
+    """The last release whose checkpoints hold every 16-bit tensor as float32."""
+    return releases.unpack(releases.V0_4, tmp_path_factory.mktemp("release"))
+
+
 def digest_cases(source, cases):
     command = [sys.executable, PROGRAM, str(zlib.crc32(cases.encode())), *cases.split()]
     found = json.loads(subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(source / "runtime")}))
@@ -105,14 +111,14 @@ def run_job(source, folder, rounds, kind="FedAvg", sites="abc", params="Full", *
 @pytest.mark.nightly
 @pytest.mark.rotate(3)
 @pytest.mark.parametrize("name", RESUMED)
-def test_a_resumed_job_has_the_models_of_the_release_whichever_version_began_it(name, release, tmp_path):
+def test_a_resumed_job_has_the_models_of_the_release_whichever_version_began_it(name, release_0_4, tmp_path):
     begun, resumed, dtypes = RESUMED[name]
-    run_job(release, tmp_path / "release", 2, **begun)
+    run_job(release_0_4, tmp_path / "release", 2, **begun)
     assert run_job(releases.ROOT, tmp_path / "current", 2, **begun) == dtypes[0]
     assert releases.digest_models(tmp_path / "current") == releases.digest_models(tmp_path / "release")
 
     shutil.copytree(tmp_path / "release", tmp_path / "upgraded", symlinks=True)
-    run_job(release, tmp_path / "release", 3, **resumed)
+    run_job(release_0_4, tmp_path / "release", 3, **resumed)
     expected = releases.digest_models(tmp_path / "release")
     assert {Path(path).name for path in expected} == {"model.safetensors", "best.safetensors"}
     for folder in (tmp_path / "current", tmp_path / "upgraded"):
@@ -121,9 +127,9 @@ def test_a_resumed_job_has_the_models_of_the_release_whichever_version_began_it(
 
 
 @pytest.mark.nightly
-def test_masks_that_are_turned_on_after_an_upgrade_use_the_master_weights_of_the_release(release, tmp_path):
-    run_job(release, tmp_path / "release", 2)
+def test_masks_that_are_turned_on_after_an_upgrade_use_the_master_weights_of_the_release(release_0_4, tmp_path):
+    run_job(release_0_4, tmp_path / "release", 2)
     shutil.copytree(tmp_path / "release", tmp_path / "upgraded", symlinks=True)
-    run_job(release, tmp_path / "release", 3, **MASKS)
+    run_job(release_0_4, tmp_path / "release", 3, **MASKS)
     assert run_job(releases.ROOT, tmp_path / "upgraded", 3, **MASKS) == "F32"
     assert releases.digest_models(tmp_path / "upgraded") == releases.digest_models(tmp_path / "release")

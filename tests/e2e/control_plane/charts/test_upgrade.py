@@ -158,6 +158,7 @@ CURRENT = {
     "unrestricted": 0, "clusterWide": False,
 }  # fmt: skip
 OF_0_2 = {**CURRENT, "compatibility-version": "0.2"}
+KEPT_DEFAULTS = {FIRST: OF_0_1, releases.V0_2: OF_0_2, releases.V0_3: OF_0_2, releases.V0_4: OF_0_2}
 
 
 def install(hub: Hub) -> tuple[str, ...]:
@@ -208,7 +209,7 @@ def hub(request: pytest.FixtureRequest, helm: Helm, tmp_path_factory: pytest.Tem
 
 
 def test_every_way_to_upgrade_keeps_namespaces_and_defaults(hub: Hub) -> None:
-    expected = OF_0_1 if hub.release == FIRST else OF_0_2
+    expected = KEPT_DEFAULTS.get(hub.release, CURRENT)
     assert hub.previews == dict.fromkeys(hub.previews, expected)
     watched = [each for each in operator_arguments(hub.admin, HUB) if each.startswith("--watch-namespaces")]
     assert watched == ([] if hub.release == FIRST else [f"--watch-namespaces={TEAM},{SITE}"])
@@ -216,7 +217,7 @@ def test_every_way_to_upgrade_keeps_namespaces_and_defaults(hub: Hub) -> None:
 
 @pytest.mark.parametrize("how", ["--reuse-values", "--reset-then-reuse-values"])
 def test_a_second_upgrade_keeps_them_too(hub: Hub, how: str) -> None:
-    assert hub.preview(how) == (OF_0_1 if hub.release == FIRST else OF_0_2)
+    assert hub.preview(how) == KEPT_DEFAULTS.get(hub.release, CURRENT)
 
 
 def test_an_upgraded_hub_can_adopt_the_current_defaults(hub: Hub) -> None:
@@ -227,8 +228,10 @@ def test_explicit_values_win(hub: Hub) -> None:
     values = {"rbac": {"clusterWide": False}, "jobsAtOnce": 0, "serverImage": {"tag": "1"}}
     values["server"] = {"allowed": {"tolerations": [], "max": {}}}
     found = hub.preview("--reset-values", *hub.values("explicit.yaml", values))
-    kept = {"compatibility-version": "0.1", "unrestricted": 4} if hub.release == FIRST else {}
-    assert found == {**OF_0_2, "watch-namespaces": HUB, "jobs-at-once": None, **kept}
+    kept = {"compatibility-version": KEPT_DEFAULTS.get(hub.release, CURRENT)["compatibility-version"]}
+    if hub.release == FIRST:
+        kept["unrestricted"] = 4
+    assert found == {**CURRENT, "watch-namespaces": HUB, "jobs-at-once": None, **kept}
 
 
 def test_a_running_job_keeps_its_approval_pods_and_configuration(hub: Hub) -> None:

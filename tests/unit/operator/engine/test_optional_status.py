@@ -22,8 +22,8 @@ def list_status_paths(source, plural):
 
 
 @pytest.mark.parametrize("plural", ["federatedjobs", "sitejobs"])
-def test_every_field_that_the_latest_release_lacks_is_optional(plural, tmp_path):
-    released = list_status_paths(releases.unpack(releases.LATEST, tmp_path), plural)
+def test_every_field_that_0_4_lacks_is_optional(plural, tmp_path):
+    released = list_status_paths(releases.unpack(releases.V0_4, tmp_path), plural)
     assert "conditions.reason" in released
     for path in list_status_paths(releases.ROOT, plural) - released:
         status = "value"
