@@ -66,7 +66,7 @@ class Network:
         command = [str(self.folder / _FILE) if part.endswith(_FILE) else part for part in self._container["command"]]
         variables = {v["name"]: v.get("value", self.host(number)) for v in self._container["env"]}  # POD_IP has none
         path = os.pathsep.join((os.environ["PATH"], "/usr/sbin"))
-        with (self.folder / "log").open("w" if number == 1 else "a") as log:
+        with (self.folder / "log").open("a") as log:
             process = subprocess.Popen(command, env={**variables, "PATH": path}, stdout=log, stderr=log, text=True)
         try:
             until("the gateway", lambda: process.poll() is not None or self.get("/healthz", number))
