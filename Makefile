@@ -107,7 +107,7 @@ mutants: $(VENV)/.installed  ## run mutation tests: make mutants ONLY=fedjob.tra
 lint: $(VENV)/.installed  ## run linters and type checks
 	hack/test $(VENV)/bin lint
 
-surface: $(VENV)/.installed  ## add today's public names, flags and fields to the snapshot that may only grow
+surface: $(VENV)/.installed  ## record today's public names, flags and fields, and list what needs an upgrade step
 	PYTHONPATH=tests $(PY) -m harness.surface.current
 
 references: $(VENV)/.installed  ## regenerate the CRDs, the charts' schemas and the generated reference pages

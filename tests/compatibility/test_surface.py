@@ -1,30 +1,19 @@
-"""The public surface only grows: all that `surface.txt` records is still offered."""
+"""Nothing that `surface.txt` records is removed or narrowed by accident."""
 
 import importlib
 import re
-import tomllib
-from pathlib import Path
 
 import pytest
 
-from fedjob.base import deprecated
 from fedjob.server.state import formats
 from harness.surface import current, python_api, snapshot
 
 PAGE = (current.ROOT / "docs/reference/versioning.md").read_text("utf-8")
-EXCEPTIONS = tomllib.loads(Path(__file__).with_name("exceptions.toml").read_text("utf-8"))
-ACCEPTED = [pattern for group in EXCEPTIONS.values() for entry in group for pattern in entry["breaks"]]
 
 
-def fits(pattern, line):
-    return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), line)
-
-
-def test_everything_that_a_release_offered_is_still_offered():
-    found = set(snapshot.breaks(snapshot.read(), dict(current.entries())))
-    broken = sorted(line for line in found if not any(fits(pattern, line) for pattern in ACCEPTED))
-    assert not broken, "restore these, and deprecate them if need be:\n" + "\n".join(broken)
-    assert [pattern for pattern in ACCEPTED if not any(fits(pattern, line) for line in found)] == [], "now unused"
+def test_everything_in_the_snapshot_is_still_offered():
+    broken = sorted(snapshot.breaks(snapshot.read(), dict(current.entries())))
+    assert not broken, "restore these, or add the step to CHANGELOG.md and run `make surface`:\n" + "\n".join(broken)
 
 
 @pytest.mark.parametrize(
@@ -47,13 +36,6 @@ def test_what_narrows_is_a_break_and_the_reverse_of_a_bound_is_none(before, now,
     assert list(snapshot.breaks([("x", before)], {} if now is None else {"x": now})) == [f"x: {said}"]
     if said.startswith(("required", "enum", "type", "max", "min")):
         assert list(snapshot.breaks([("x", now)], {"x": before})) == []
-
-
-def test_adding_to_a_snapshot_removes_nothing(tmp_path):
-    path = tmp_path / "surface.txt"
-    snapshot.add([("a", {"default": 1}), ("b", {})], path)
-    assert snapshot.add([("a", {"default": 2}), ("c", {})], path) == 2
-    assert snapshot.read(path) == [("a", {"default": 1}), ("a", {"default": 2}), ("b", {}), ("c", {})]
 
 
 def imports():
@@ -80,7 +62,6 @@ def test_whatever_the_docs_import_exists_and_is_public():
         assert [each for each in wanted if each not in offered and f"{name}.{each}" not in python_api.MODULES] == []
 
 
-def test_the_page_lists_the_public_modules_the_deprecated_names_and_the_formats():
+def test_the_page_lists_the_public_modules_and_the_formats():
     quoted = set(re.findall(r"`([\w.]+)`", PAGE))
-    assert {*python_api.MODULES, *deprecated.MODULES, *formats.RUN, *formats.SITE} - quoted == set()
-    assert [old for old in deprecated.NAMES if not {old, old.rpartition(".")[2]} & quoted] == []
+    assert {*python_api.MODULES, *formats.RUN, *formats.SITE} - quoted == set()

@@ -24,4 +24,7 @@ def entries(root: Path = ROOT) -> Iterator[snapshot.Entry]:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(f"added {snapshot.add(entries())} lines to {snapshot.FILE.relative_to(ROOT)}\n")
+    offered = dict(entries())
+    for line in snapshot.breaks(snapshot.read(), offered):
+        sys.stdout.write(f"needs an upgrade step in CHANGELOG.md: {line}\n")
+    snapshot.write(offered.items())

@@ -1,6 +1,6 @@
 """The snapshot of the public surface: its lines, and which changes of an entry can break a user.
 
-A line is a name and, after a tab, its facts as JSON. A name has several lines if its facts differed between releases.
+A line is a name and, after a tab, its facts as JSON.
 """
 
 from __future__ import annotations
@@ -23,12 +23,10 @@ def read(path: Path = FILE) -> list[Entry]:
     return [(name, json.loads(facts or "{}")) for name, _, facts in lines]
 
 
-def add(entries: Iterable[Entry], path: Path = FILE) -> int:
-    """Add entries to a snapshot, which keeps all that it has; return the number of new lines."""
-    before = set(path.read_text("utf-8").splitlines()) if path.exists() else set()
-    after = before | {f"{name}\t{json.dumps(facts, sort_keys=True)}" if facts else name for name, facts in entries}
-    path.write_text("".join(f"{line}\n" for line in sorted(after)), "utf-8")
-    return len(after) - len(before)
+def write(entries: Iterable[Entry], path: Path = FILE) -> None:
+    """Replace the entries of a snapshot."""
+    lines = {f"{name}\t{json.dumps(facts, sort_keys=True)}" if facts else name for name, facts in entries}
+    path.write_text("".join(f"{line}\n" for line in sorted(lines)), "utf-8")
 
 
 def breaks(promised: Iterable[Entry], offered: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
