@@ -9,7 +9,7 @@ spec:
     options:
       evaluate: true
   trainer:
-    image: localhost/fedjob-examples:0.5.0
+    image: localhost/fedjob-examples:0.6.0
     command:
     - python
     - train.py

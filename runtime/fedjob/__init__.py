@@ -22,7 +22,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 # First, because the modules below read it.
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 from . import errors
 from .base import deprecated
