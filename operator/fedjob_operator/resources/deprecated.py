@@ -13,8 +13,7 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from fedjob.api import FederatedJob, SiteJobSpec
-from fedjob.trust.policy.approval import FORMER_MAX_EXAMPLES
+from fedjob.api import SiteJobSpec
 
 from .observed import Pod, Raw, condition
 
@@ -47,30 +46,6 @@ _APPROVED_WORKFLOW: Final = frozenset(
 )
 _APPROVED_EXCHANGE: Final = frozenset({"params", "include", "dtype", "maxBytes"})
 
-# Runs the first of two Python commands whose module the image has. They are separated by "--".
-_EITHER: Final = """import importlib.util, os, sys
-at = sys.argv.index("--")
-new, old = sys.argv[1:at], sys.argv[at + 1:]
-try:
-    found = importlib.util.find_spec(new[2])
-except ImportError:
-    found = None
-os.execv(sys.executable, [sys.executable, *(new if found else old)[1:]])
-"""
-# `fedjob.server.model_from_code.copy`, for an image without it.
-_COPY: Final = """import os, shutil, stat, sys
-source, target = sys.argv[1:]
-if not os.path.exists(target):
-    file = os.fdopen(os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
-    if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-        sys.exit(f"spec.model.initial.object: {source} is not a regular file")
-    with open(target + ".part", "wb") as copied:
-        shutil.copyfileobj(file, copied)
-        copied.flush()
-        os.fsync(copied.fileno())
-    os.replace(target + ".part", target)
-"""
-
 
 def compatibility_version(job: Raw, of_the_hub: str) -> str:
     """Return the version whose defaults a FederatedJob has, "" for the current one. It is fixed when the job starts."""
@@ -93,14 +68,6 @@ def with_defaults(spec: Raw, version: str) -> Raw:
     if version != V0_1:
         return spec
     return {**spec, "failurePolicy": {"serverLostSeconds": _SERVER_LOST_SECONDS, **(spec.get("failurePolicy") or {})}}
-
-
-def for_server(job: FederatedJob, image: str) -> FederatedJob:
-    """Return a job as its server can read it. 0.2.0 stored a default in running jobs that servers of 0.1 reject."""
-    if not image.endswith(":0.1.0") or job.spec.workflow.max_examples != FORMER_MAX_EXAMPLES:
-        return job
-    workflow = job.spec.workflow.model_copy(update={"max_examples": None})
-    return job.model_copy(update={"spec": job.spec.model_copy(update={"workflow": workflow})})
 
 
 def reason(current: str, version: str) -> str:
@@ -157,13 +124,3 @@ def _short_digest(raw: Raw, spec: SiteJobSpec) -> str:
 def _without_later_defaults(raw: Raw, parsed: BaseModel, known: frozenset[str]) -> Raw:
     kept = known | parsed.model_dump(exclude_defaults=True).keys()
     return {key: value for key, value in raw.items() if key in kept}
-
-
-def making_model(command: Sequence[str]) -> list[str]:
-    """Return the command that creates an initial model, with a fallback for images of 0.1."""
-    return ["python", "-c", _EITHER, *command, "--", "python", "-m", "fedjob.initial", *command[-2:]]
-
-
-def copying_model(command: Sequence[str]) -> list[str]:
-    """Return the command that copies an initial model, with a fallback for images of 0.1."""
-    return ["python", "-c", _EITHER, *command, "--", "python", "-c", _COPY, *command[-2:]]

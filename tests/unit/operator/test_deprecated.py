@@ -1,16 +1,12 @@
-"""What upgraded hubs keep of version 0.1: `floor`, defaults, reasons, labels, and commands for old images."""
+"""What upgraded hubs keep of version 0.1: `floor`, defaults, reasons and labels."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import os
 import re
-import subprocess
-import sys
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -219,16 +215,6 @@ def test_an_unrestricted_bound_allows_only_its_own_option(world: Any, field: str
         assert world.condition(key, "Accepted")[1] == reason
 
 
-@pytest.mark.parametrize(("image", "told"), [("fedjob-runtime:0.1.0", False), ("fedjob-server:0.2.0", True)])
-def test_a_server_of_0_1_is_spared_the_default_that_0_2_0_stored(world: Any, image: str, told: bool) -> None:
-    world.settings = replace(world.settings, server_image=image)
-    world.submit(workflow={"rounds": 3, "maxExamples": 10**9})
-    world.settle()
-    maps = [raw for (kind, _, _), raw in world.objects.items() if kind == names.CONFIG_MAP.name]
-    [config] = [raw["data"] for raw in maps if raw["metadata"]["labels"][names.ROLE_LABEL] == names.SERVER]
-    assert ("maxExamples" in config[names.CONFIG_FILE]) == told
-
-
 def test_servers_use_the_runtime_image_without_their_own() -> None:
     assert read(["--runtime-image=runtime:1"])[0].server_image == "runtime:1"
 
@@ -258,43 +244,3 @@ def test_the_secrets_of_ca_and_site_are_read_without_a_format_and_refused_with_a
         pki.from_secret(ca, "hub.example")
     with pytest.raises(UnknownFormatError, match="has the format 2"):
         registration.from_secret(site)
-
-
-def init_containers(world: Any, folder: Path) -> list[list[str]]:
-    """Return the commands of a server's init containers, with their volumes in `folder`."""
-    world.submit(model={"initial": {"object": "net:weights"}})
-    world.settle()
-    pod = world.jobs(names.SERVER)[0]["spec"]["template"]["spec"]
-    for volume in (names.FIRST_FOLDER, names.STATE_FOLDER):
-        Path(f"{folder}{volume}").mkdir(parents=True)
-    commands = (each["command"][1:] for each in pod["initContainers"])
-    return [[sys.executable, *(f"{folder}{w}" if w.startswith("/") else w for w in words)] for words in commands]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("image", ["0.1", "current"])
-def test_the_initial_model_is_made_and_copied_once_in_any_image(world: Any, tmp_path: Path, image: str) -> None:
-    make, copy = init_containers(world, tmp_path)
-    (tmp_path / "net.py").write_text("import numpy\nweights = {'w': numpy.ones(3, 'float32')}")
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    environment["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"  # the image's `python`
-    if image == "0.1":  # its package had `initial` and a module `server`; the working folder comes first on the path
-        (tmp_path / "fedjob").mkdir()
-        (tmp_path / "fedjob" / "__init__.py").touch()
-        (tmp_path / "fedjob" / "server.py").touch()
-        (tmp_path / "fedjob" / "initial.py").write_text("import sys\nopen(sys.argv[2], 'w').write(sys.argv[1])")
-
-    def run(command: list[str]) -> int:
-        return subprocess.run(command, cwd=tmp_path, env=environment, check=False, timeout=60).returncode
-
-    made, kept = (Path(word) for word in copy[-2:])
-    made.symlink_to(tmp_path / "net.py")
-    assert run(copy) != 0
-    assert not kept.exists()
-    made.unlink()
-    assert (run(make), run(copy)) == (0, 0)
-    first = made.read_bytes()
-    assert (first == b"net:weights") == (image == "0.1")
-    made.write_bytes(b"another")
-    assert run(copy) == 0
-    assert kept.read_bytes() == first

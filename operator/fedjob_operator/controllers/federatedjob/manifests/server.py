@@ -19,7 +19,6 @@ from fedjob.base.environment import FIXED_HASH_SEED
 from fedjob.trust.security.tls import SERVER_ENVIRONMENT
 
 from .... import names
-from ....resources import deprecated
 from ....resources.initial_model import NO_INITIAL_MODEL, InitialModel
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
@@ -129,7 +128,7 @@ def config_map(of: ServerContext) -> Manifest:
     job = of.job.with_initial_digest(of.initial.digest) if of.initial.digest else of.job
     file = names.MADE_INITIAL_FILE if of.makes_model else names.INITIAL_FILE
     config = ServerConfig(
-        job=deprecated.for_server(job.anonymous().untracked().with_quorum(of.quorum), settings.server_image),
+        job=job.anonymous().untracked().with_quorum(of.quorum),
         uid=of.uid,
         attempt=of.attempt,
         continued_after=of.continued_after,
@@ -332,7 +331,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
     initial = spec.model.initial
     assert initial is not None
     command = ["python", "-m", "fedjob.server.model_from_code", "make", literal(str(initial.object)), _MADE]
-    command = wrapper.launch(deprecated.making_model(command))
+    command = wrapper.launch(command)
     limits = of.settings.server_limits if of.limits_initial_model else ()
     made = {
         **container(
@@ -353,9 +352,7 @@ def _initial_model(of: ServerContext) -> dict[str, Any]:
 
 def _taken_over(of: ServerContext) -> dict[str, Any]:
     """Return the init container that moves the initial model to the state volume, once. It runs no code of the job."""
-    command = deprecated.copying_model(
-        ["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, names.MADE_INITIAL_FILE]
-    )
+    command = ["python", "-m", "fedjob.server.model_from_code", "copy", _MADE, names.MADE_INITIAL_FILE]
     return {
         **container(names.TAKE_MODEL, of.settings.server_image, command, resources(of, of.settings.server_limits)),
         "env": environment({"PYTHONDONTWRITEBYTECODE": "1", **base_variables(of.job.spec.server.resources.limits)}),
