@@ -5,7 +5,6 @@ import subprocess
 import sys
 
 import pytest
-from safetensors.numpy import load_file
 
 import fedjob.api
 import fedjob.jobfile
@@ -46,23 +45,3 @@ def test_a_module_that_passes_the_client_api_on_does_not_warn():
 def test_an_unknown_name_is_still_an_error():
     with pytest.raises(AttributeError, match=r"module 'fedjob\.api' has no attribute 'lod'"):
         _ = fedjob.api.lod
-
-
-def started(folder, *arguments):
-    return subprocess.run([sys.executable, "-m", *arguments], cwd=folder, capture_output=True, check=False)
-
-
-@pytest.mark.integration
-def test_the_former_reader_hands_out_a_file(tmp_path):
-    (tmp_path / "file").write_bytes(b"abcdef")
-    done = started(tmp_path, "fedjob.reader", "file", "2")
-    assert (done.returncode, done.stdout) == (0, (6).to_bytes(8, "big") + b"cdef")
-    assert started(tmp_path, "fedjob.reader", "missing", "0").returncode == 3
-
-
-@pytest.mark.integration
-def test_the_former_module_makes_the_initial_model(tmp_path):
-    (tmp_path / "net.py").write_text("import numpy\ndef make(): return {'w': numpy.ones(2)}")
-    assert started(tmp_path, "fedjob.initial", "net:make", "model").returncode == 0
-    assert load_file(tmp_path / "model")["w"].tolist() == [1, 1]
-    assert started(tmp_path, "fedjob.initial", "net:missing", "other").returncode == 2

@@ -23,12 +23,6 @@ NAMES = {
 }
 """Former name -> current name."""
 
-MODULES = {
-    "fedjob.initial": "fedjob.server.model_from_code",
-    "fedjob.reader": "fedjob.server.read_file",
-}
-"""Former module -> current module. Each keeps a file, since older operators and commands start it in pods."""
-
 _MOVED = {
     "config": "api.config",
     "failure": "base.failure",
@@ -86,7 +80,7 @@ def _in_star_import(callee: FrameType | None) -> bool:
 
 
 def warn(old: str, instead: str = "") -> None:
-    """Warn of a deprecated name or module, or of another use if `instead` names its replacement.
+    """Warn of a deprecated name, or of another use if `instead` names its replacement.
 
     The warning is about the first line outside fedjob, as Python shows only those about the main script.
     """
@@ -94,5 +88,5 @@ def warn(old: str, instead: str = "") -> None:
     while frame and frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in ("fedjob", "importlib"):
         level += not frame.f_code.co_filename.startswith("<frozen importlib")  # `warnings` skips these itself
         frame = frame.f_back
-    message = f"{old} is deprecated; use {instead or (NAMES | MODULES)[old]}"
+    message = f"{old} is deprecated; use {instead or NAMES[old]}"
     warnings.warn(message, DeprecationWarning, stacklevel=level)
