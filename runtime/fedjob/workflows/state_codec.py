@@ -21,8 +21,8 @@ from typing import Any
 import numpy as np
 from pydantic import BaseModel
 
-from ..base.deprecated import find_moved
 from ..tensors.tree import LazyTree, Tree, in_memory
+from .legacy import find_moved
 from .siblings import SIBLINGS
 
 _INLINE_BYTES = 1 << 16  # a larger array gets a file
@@ -172,7 +172,6 @@ def _lookup(names: Mapping[str, Any], module: str, path: str) -> Any:
     if module in names.get(SIBLINGS, ()):
         names = vars(names[SIBLINGS][module])
     elif module:
-        module = find_moved(module)
         if module.partition(".")[0] not in _LIBRARIES or module not in sys.modules:
             return None
         names = vars(sys.modules[module])
@@ -243,8 +242,10 @@ class Unpacker:
         return self._trees[data].read(spec, 0, spec.count).tobytes()
 
     def _named(self, name: Sequence[str]) -> Any:
-        if (found := _lookup(self._names, *name)) is None:
-            raise NotStorable(f"it needs {name[1]}, which the file no longer defines")
+        module, path = name
+        found = _lookup(self._names, find_moved(module), path)
+        if found is None:
+            raise NotStorable(f"it needs {path}, which the file no longer defines")
         return found
 
 
