@@ -16,7 +16,6 @@ from . import names
 from .controllers.common.conditions import State
 from .controllers.sitepolicy.budgets import spending
 from .controllers.sitepolicy.status import policy_status
-from .engine.optional_status import find_undeclared
 from .kube.cache import POLICY_NAME, Place, Store, place_of
 from .kube.cluster import ApiError, Cluster
 from .kube.namespace_access import NamespaceAccess
@@ -28,7 +27,7 @@ from .settings import Settings
 log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 5.0  # a hundred jobs that start together cause a few writes, not a hundred
-_REFUSED_SECONDS = 300.0  # a Role of an older version lacks this permission; the rest of the operator can do without it
+_REFUSED_SECONDS = 300.0  # a person must mend the Role or the admission policy
 
 
 @dataclass
@@ -39,7 +38,6 @@ class SiteStatusWriter:
     access: NamespaceAccess
     statuses: Callable[[datetime], Iterable[tuple[Raw, Manifest | None]]]
     _refused: dict[Place, float] = field(default_factory=dict)  # after a rejected write: when to retry
-    _undeclared: dict[tuple[str, str], float] = field(default_factory=dict)  # by kind and field: when to send it again
 
     async def tell_for_ever(self) -> None:
         """Update the statuses periodically, until cancelled."""
@@ -53,10 +51,8 @@ class SiteStatusWriter:
 
     async def _write(self, raw: Raw, status: Manifest | None) -> None:
         place = place_of(raw["kind"], raw)
-        now = time.monotonic()
-        if status is None or self._refused.get(place, 0.0) > now:
+        if status is None or self._refused.get(place, 0.0) > time.monotonic():
             return
-        status = {name: value for name, value in status.items() if self._undeclared.get((place[0], name), 0.0) <= now}
         if status == raw.get("status"):
             return
         try:
@@ -64,11 +60,6 @@ class SiteStatusWriter:
         except ApiError as e:
             if e.conflict or e.gone:
                 return  # the object has changed; the next check sees it
-            if undeclared := status.keys() & find_undeclared(e.message):
-                log.warning("the definition of %s lacks status.%s; upgrade the CRDs", place[0], min(undeclared))
-                self._undeclared |= {(place[0], name): now + _REFUSED_SECONDS for name in undeclared}
-                await self._write(raw, status)
-                return
             facts = {"object": "/".join(place), "error": str(e)}
             log.warning("cannot write status; retrying in %.0f s", _REFUSED_SECONDS, extra=facts)
             self._refused[place] = time.monotonic() + _REFUSED_SECONDS

@@ -23,11 +23,9 @@ SHARED = "looks for a constant that the writer of the message uses too"
 PATH = "takes a temporary or repeated path out of an error"
 SEARCHES = {
     OPERATOR + "controllers/audit/sightings.py": REPETITION,
-    OPERATOR + "engine/histories.py": "the text is that of the admission policies of earlier releases",
     OPERATOR + "resources/diagnosis.py": FOREIGN,
     RUNTIME + "base/text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
-    OPERATOR + "engine/optional_status.py": FOREIGN,
     OPERATOR + "hub_api/server.py": FOREIGN,
     OPERATOR + "install_check.py": FOREIGN,
     OPERATOR + "kube/cluster.py": FOREIGN,

@@ -161,8 +161,7 @@ class _SiteLog:
     def health(self) -> AuditHealth:
         """The state of the log."""
         writer = self.writer
-        refused = writer.error is not None and writer.error.refused
-        return AuditHealth(len(writer.numbers), writer.trouble, refused, self.archiver.trouble)
+        return AuditHealth(len(writer.numbers), writer.trouble, self.archiver.trouble)
 
     @property
     def can_record(self) -> bool:
@@ -215,12 +214,10 @@ class _SiteLog:
             return Plan(again=SLOW_SECONDS), ""
         if not plan.create:
             return plan, ""
-        health = self.health
-        is_started = is_stored and self.writer.open_run(job.uid)
-        if is_started or status.may_start_unrecorded(seen.policy, health):
+        if is_stored and self.writer.open_run(job.uid):
             return _release(job, plan), ""
         self._hold(name, job, plan)
-        may_last = bool(health.not_stored) or self.writer.full
+        may_last = not self.can_record
         return replace(plan, create=(), again=SLOW_SECONDS), sightings.UNRECORDED if may_last else ""
 
     # --------------------------------------------------------------------------------------- for the writer

@@ -11,7 +11,7 @@ from fedjob.trust.approvals.history import Record
 from fedjob.trust.approvals.stored import StoredJob
 
 from .. import names
-from ..controllers.audit import history, sightings
+from ..controllers.audit import history
 from ..kube.cache import Store
 from ..kube.cluster import ApiError, Cluster
 from ..resources.keys import Key
@@ -20,7 +20,6 @@ from ..resources.plan import Plan
 
 log = logging.getLogger(__name__)
 
-_EARLIER_ADMISSION = "must be owned by a FederatedJob or SiteJob"  # such a policy refuses every record
 _WRITE_SECONDS = 5.0  # a denial of the same job waits for the write
 _FULL = "the site's history of decisions is full; its administrator makes room with `approvals --archive DIR`"
 
@@ -71,10 +70,6 @@ class Histories:
             if not e.refused:
                 raise
             log.warning("cannot store a decision in the site's history", extra={"key": str(key), "error": str(e)})
-            # As with the audit log, an upgrade must not stop a site whose admission rules allow no record at all.
-            is_required = bool(sizes or (seen.policy and sightings.required_claim(seen.policy["spec"])))
-            if is_required and _EARLIER_ADMISSION not in e.message:
-                return f"the site cannot store the job in its history: {e}"
-            return ""
+            return f"the site cannot store the job in its history: {e}"
         self.store.wrote(names.CONFIG_MAP.name, written)
         return ""

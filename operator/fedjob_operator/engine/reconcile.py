@@ -18,7 +18,6 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from fedjob.api import refusal
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.trust.security import certificates
 
@@ -38,7 +37,6 @@ from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
 from .histories import Histories
 from .ledgers import Ledgers
-from .optional_status import omit_undeclared
 from .studies import Studies
 from .workqueue import WorkQueue
 
@@ -279,9 +277,6 @@ class Reconciler:
         try:
             written = await self.cluster.apply(with_status(raw, status), status=True)
         except ApiError as e:
-            declared = omit_undeclared(status, e.message)
-            if declared != status:
-                return await self._write_status(key, raw, declared)
             result = "conflict" if e.conflict or e.gone else "invalid" if e.status == 422 else "failed"
             self.metrics.status_writes.labels(key.controller, result).inc()
             if e.gone or e.conflict:
@@ -336,7 +331,7 @@ class Reconciler:
         try:
             await self._apply(key, raw, manifest, known=known)
         except ApiError as e:
-            if not (e.refused or refusal.unknown_field(e.message)):  # the definition of SiteJobs may be older
+            if not e.refused:
                 raise
             place = f"{manifest['metadata']['namespace']}/{manifest['metadata']['name']}"
             facts = {"key": str(key), "object": place, "error": str(e)}

@@ -10,10 +10,8 @@ class AuditHealth:
     """The state of the operator's log in a namespace.
 
     segments: the number of its ConfigMaps. not_stored, not_archived: why writing or archiving fails, "" if it works.
-    refused: the API server has rejected the last write, and will reject the next.
     """
 
     segments: int
     not_stored: str = ""
-    refused: bool = False
     not_archived: str = ""

@@ -17,22 +17,14 @@ _AUDITED = "Audited"
 NEARLY_FULL = 0.8 * AUDIT_SEGMENTS.value
 
 
-def may_start_unrecorded(policy: Raw | None, health: AuditHealth) -> bool:
-    """Return whether scripts start without a log: the site has never had one, and asks for none.
-
-    The admission policies of release 0.2.0 refuse every log.
-    """
-    return health.refused and not health.segments and not (policy and required_claim(policy["spec"]))
-
-
 def state(policy: Raw, health: AuditHealth) -> State:
     """Return the condition."""
     used = f"the operator's log has {health.segments} of {AUDIT_SEGMENTS.value} ConfigMaps"
     if health.not_archived:
         used += f", and cannot be archived: {health.not_archived}"
     if health.not_stored:
-        runs = "scripts start unrecorded" if may_start_unrecorded(policy, health) else "no script starts"
-        return State(FALSE, "AuditNotStored", f"cannot store the operator's log, and {runs}: {health.not_stored}")
+        message = f"cannot store the operator's log, and no script starts: {health.not_stored}"
+        return State(FALSE, "AuditNotStored", message)
     if health.segments >= AUDIT_SEGMENTS.value:
         return State(FALSE, "AuditFull", f"no script starts: {used}")
     if health.segments >= NEARLY_FULL:

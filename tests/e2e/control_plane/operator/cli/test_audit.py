@@ -151,22 +151,24 @@ def test_the_log_tells_a_jobs_life_once_across_leaders_and_outlives_job_and_poli
             plane.user(OPERATOR).patch(CONFIG_MAP, namespace, FIRST, forged)
 
 
-def test_a_log_that_cannot_be_written_stops_starts_but_no_stop_and_no_site_that_never_had_one(
+def test_a_log_that_cannot_be_written_stops_starts_but_no_stop(
     site: Site, admin: Any, start_operator: Any, kubelet: Any, proxy: Any
 ) -> None:
     def refuse(call: Call) -> Answer | None:
         return Answer(422, "Invalid") if site.is_entry(call) else None
 
-    proxy.judge = refuse  # as the admission policy of an earlier release does
+    proxy.judge = refuse
     operator = start_operator(url=proxy.url)
     site.assign()
     kubelet.run(SERVER, 1)
-    kubelet.run(CLIENT, 1)
-    until("the policy to say so", lambda: "scripts start unrecorded" in site.audited()[2])
+    until("the policy to say so", lambda: "no script starts" in site.audited()[2])
+    until("the SiteJob to say so", lambda: "in its history" in str(admin.list(names.SITE_JOB, site.namespace)))
+    assert not site.runs()
     assert operator.stop() == 0
     proxy.judge = lambda _: None
     start_operator(url=proxy.url)
-    until("the log", lambda: site.events() == ["policy Created", "decision Accepted", "start AlreadyRunning"])
+    kubelet.run(CLIENT, 1)
+    until("the log", lambda: site.events() == ["policy Created", "decision Accepted", "start"])
     admin.delete(CONFIG_MAP, site.namespace, FIRST)
     decide(admin, site.namespace, limits={"exchange": {"maxRounds": 9}})
     until("a new log", lambda: site.events()[:2] == ["anchor EntriesLost", "policy Created"])
