@@ -349,7 +349,7 @@ class Hosted(Started):
 
         def over() -> bool:
             for puppet in self.puppets:
-                if puppet.connection._ended is not None:
+                if puppet.connection.end is not None:
                     puppet.connection.close()
             return self.popen.poll() is not None
 

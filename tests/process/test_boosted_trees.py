@@ -59,7 +59,10 @@ def test_histograms_of_several_messages_need_no_upload_and_survive_a_kill(new_jo
     x, y, _ = table(rows=200)
     x = np.tile(np.round(x), 32)  # 514 KiB for each node
     options = {"maxDepth": 3, "bins": 256}
-    uploads = "ServerConnection._upload = lambda *all, real=ServerConnection._upload: Path('up').touch() or real(*all)"
+    uploads = (
+        "from fedjob.client.link.uploader import Uploader\n"
+        "Uploader._upload = lambda *all, real=Uploader._upload: Path('up').touch() or real(*all)"
+    )
     script = SCRIPT.replace("fedjob.init()", f"{uploads}\nfedjob.init()")
     job = new_job(
         script.replace("None, 4)", "None, 2)"), "ab", workflow={"type": "BoostedTrees", "rounds": 2, "options": options}

@@ -11,8 +11,10 @@ import numpy as np
 import pytest
 
 from fedjob import FLModel
-from fedjob.client import connection
+from fedjob.api.limits import FLUSH_SECONDS
 from fedjob.client.client import Client
+from fedjob.client.link import control_stream, log_sender
+from fedjob.client.link.backlog import Backlog
 from harness.patience import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.integration
@@ -31,12 +33,13 @@ def joined(server, site="a", **options):
 
 def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(host, until, monkeypatch):
     # On a busy machine, the server restarts more slowly than an ending script waits for it.
-    monkeypatch.setattr(connection, "FLUSH_SECONDS", replace(connection.FLUSH_SECONDS, value=PATIENCE_SECONDS))
+    for module in (control_stream, log_sender):
+        monkeypatch.setattr(module, "FLUSH_SECONDS", replace(FLUSH_SECONDS, value=PATIENCE_SECONDS))
     server, began = host(["a"], workflow={"rounds": 1}), time.time()
     with joined(server) as client:
         client.receive()
         with monkeypatch.context() as patch:  # the server stores values, but its acknowledgements are lost
-            patch.setattr(connection.Backlog, "acknowledge", lambda *_: None)
+            patch.setattr(Backlog, "acknowledge", lambda *_: None)
             for number in range(1000):
                 client.log("x", number)
                 if number == 500:
@@ -47,7 +50,7 @@ def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(hos
         client.warn("Odd", "before the second kill")
         client.send(FLModel(params={name: each + 1 for name, each in client.receive().params.items()}))
         assert not client.is_running()
-        until(lambda: not any(client._session.rank._gate._inner._backlog.unsent))
+        until(lambda: not any(client._session.rank._gate._inner._logs._backlog.unsent))
         server.popen.kill()
         server.serve_again()
         for number in range(1000, 6000):

@@ -201,7 +201,7 @@ def test_full_absent_and_silent_sites_are_named_and_the_job_completes(host, keep
     server = host(["a", "gone", "silent", "unasked"], workflow=workflow, **spec)
     unasked = server.puppet("unasked")
     gone, silent = (server.puppet(site, wants_model=True) for site in ("gone", "silent"))
-    until(lambda: all(each.connection.heard() for each in (gone, silent, unasked)))
+    until(lambda: all(each.connection.is_connected() for each in (gone, silent, unasked)))
     gone.connection.close()
     monkeypatch.setattr(shutil, "disk_usage", lambda _: shutil._ntuple_diskusage(MIB, 0, MIB))
     with joined(server) as client:

@@ -73,13 +73,13 @@ def federation(
 def asked_for(connection: ServerConnection) -> list[int]:
     """Return the sizes of the ranges that this process requests from the server, as it continues."""
     sizes: list[int] = []
-    fetch = connection._channel.fetch
+    fetch = connection._endpoint.channel.fetch
 
     def counted(digest: str, wanted: Range, **options) -> Iterator[Chunk]:
         sizes.append(wanted.stop - wanted.start)
         return fetch(digest, wanted, **options)
 
-    connection._channel.fetch = counted  # type: ignore[method-assign]
+    connection._endpoint.channel.fetch = counted  # type: ignore[method-assign]
     return sizes
 
 

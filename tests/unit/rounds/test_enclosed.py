@@ -10,8 +10,7 @@ import numpy as np
 import pytest
 
 from fedjob.api.limits import INLINE_SUM_BYTES, INLINE_SUMS_BYTES, SMALL_MESSAGE_BYTES
-from fedjob.client.connection import with_data
-from fedjob.client.link.enclosing import fits_one_message, in_pieces
+from fedjob.client.link.enclosing import fits_one_message, in_pieces, with_data
 from fedjob.errors import TransportError
 from fedjob.model.header import Header
 from fedjob.model.receipt import Receipt

@@ -114,7 +114,7 @@ class Job:
 
 @pytest.fixture
 def job(tmp_path: Path, serving: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Job]:
-    monkeypatch.setattr("fedjob.client.connection._RENEW_SECONDS", 2.0 * SCALE)
+    monkeypatch.setattr("fedjob.client.link.endpoint._RENEW_SECONDS", 2.0 * SCALE)
     coordinator = Coordinator(["a"], frozenset(), Limits(60.0, 0.0, 30.0, 30.0, 600.0), tmp_path)
     ours = authority()
     found = Job(coordinator, tmp_path, ours, Credentials(b"", b"", b""))
@@ -212,7 +212,7 @@ def test_a_new_connection_takes_the_next_calls_and_leaves_the_life_line_where_it
     job.run(rounds=1)
     wait_until(lambda: job.site().stream)
     push = job.site().stream
-    connection._channel.reconnect(credentials)
+    connection._endpoint.channel.reconnect(credentials)
     job.answer(connection)
     assert job.site().stream is push
     assert connection.next_task(PATIENCE_SECONDS) is None

@@ -92,7 +92,7 @@ class _Job:
         line = f"127.0.0.1:{self.line.port}"
         address, proxy = ("hub.invalid:443", f"http://{line}") if self.line.http else (line, "")
         self.site = self.connect("a", address, proxy)
-        wait_until(self.site.heard)
+        wait_until(self.site.is_connected)
         states = fedavg.server(self.coordinator, fedavg.start(self.file), FedAvg(rounds=1, quorum=1, close="Quorum"))
         means = (trees.array(state.model, "w") for state in states)
         threading.Thread(target=self.means.extend, args=(means,), daemon=True).start()
@@ -171,7 +171,7 @@ def test_the_client_closes_an_idle_connection_after_every_download(job, monkeypa
     monkeypatch.setattr("fedjob.transport.wire.channel._IDLE_SECONDS", 1)
     job.join()
     for downloads in (1, 2):
-        [chunk] = job.site._channel.fetch(job.file.digest, Range(0, 0, CHUNK_BYTES))
+        [chunk] = job.site._endpoint.channel.fetch(job.file.digest, Range(0, 0, CHUNK_BYTES))
         assert (len(chunk.data), job.line.made) == (CHUNK_BYTES, 1 + downloads)
         wait_until(lambda: len(job.line._connections) == 1, 20)
 

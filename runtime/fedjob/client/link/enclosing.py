@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from ...api.limits import INLINE_BYTES, SMALL_MESSAGE_BYTES
 from ...tensors.safetensors import Encoder
+from ...transport.objects.chunks import whole_digest
 from ...transport.objects.enclosed import digest_of
 from ...transport.wire import wire_pb2 as wire
 
@@ -16,6 +17,16 @@ _PIECE_BYTES = SMALL_MESSAGE_BYTES.value - (16 << 10)  # leaves room for the ann
 def fits_one_message(announce: wire.Announce, parts: Sequence[Encoder]) -> bool:
     """Return whether an announcement may contain its parts."""
     return sum(part.layout.size for part in parts) <= min(INLINE_BYTES.value, _room(announce))
+
+
+def with_data(announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Announce:
+    """Return an announcement that contains its parts."""
+    result = wire.Announce()
+    result.CopyFrom(announce)
+    for part, encoder in zip(result.parts, parts, strict=True):
+        part.data = bytes(encoder.read(0, encoder.layout.size))
+        part.digest = whole_digest(part.data)
+    return result
 
 
 def in_pieces(announce: wire.Announce, parts: Sequence[Encoder], granted: int) -> list[wire.Upward]:

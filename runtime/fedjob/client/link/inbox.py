@@ -34,7 +34,6 @@ class Inbox:
         self.served: set[str] = set()
         self.round = self.stream = 0
         self.revoked: frozenset[str] = frozenset()
-        self._gets_cards = True
         self._offer: wire.FinalModel | None = None
         self._introductions: dict[str, bytes] = {}
         self._expected: dict[str, float] = {}
@@ -67,10 +66,6 @@ class Inbox:
             self.revoked = frozenset(event.revoked.sites)
             self._packets = {site: waiting for site, waiting in self._packets.items() if site not in self.revoked}
 
-    def welcomed(self, protocol: int) -> None:
-        """Record the protocol of the server."""
-        self._gets_cards = protocol >= 4
-
     def _introduce(self, card: wire.KeyCard) -> None:
         if card.site not in self._expected and len(self._expected) >= _MOST_SITES:
             return
@@ -79,8 +74,8 @@ class Inbox:
             self._introductions[card.site] = card.introduction[: CARD_BYTES.value]
 
     def introduction(self, site: str) -> bytes | None:
-        """Return a site's introduction; empty if it or the server cannot encrypt, None if it has not connected."""
-        return self._introductions.get(site) if self._gets_cards else b""
+        """Return a site's introduction, or None if it has not connected."""
+        return self._introductions.get(site)
 
     def expected_seconds(self, site: str) -> float:
         """Return how long the server said that it waits for a site to connect."""

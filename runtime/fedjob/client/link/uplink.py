@@ -111,7 +111,7 @@ def _serve_metrics(config: SiteConfig, connection: ServerConnection, watcher: Ce
     from ...telemetry.prometheus import ClientSeries, serve
 
     series = ClientSeries(
-        job_namespace(), config.job, config.site, connection.counters, connection.heard, watcher.not_after
+        job_namespace(), config.job, config.site, connection.counters, connection.is_connected, watcher.not_after
     )
     serve(config.metrics, series)
 

@@ -14,7 +14,8 @@ from greenlet import greenlet
 
 from ...api.config import SiteConfig
 from ...api.limits import INLINE_BYTES
-from ...client.connection import Take, with_data
+from ...client.connection import Take
+from ...client.link.enclosing import with_data
 from ...client.link.inbox import Inbox
 from ...client.link.validation import validate_task
 from ...client.peers.identity import OwnKey
