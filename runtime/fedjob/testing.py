@@ -31,7 +31,7 @@ from typing import Any
 
 from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
 from .api import Site as JobSite
-from .api.config import ServerConfig, SiteConfig, exchanged, restrictions
+from .api.config import ServerConfig, SiteConfig
 from .api.v1alpha1.workflows.custom import file_of
 from .base.sibling_files import find_siblings, read_from
 from .local.simulation.faults import Crash, Faults, Killed
@@ -42,7 +42,6 @@ from .local.simulation.site import Site
 from .model import FLModel
 from .model.script_dtypes import DTYPES
 from .model.task_kinds import OFFER
-from .privacy.settings import protections
 from .server import runner
 from .server.final_model import MODEL_FILE
 from .server.job_run import algorithm_of, limits_of, new_run
@@ -51,10 +50,12 @@ from .server.rounds.site_events import SiteEvents
 from .server.rounds.task import TaskKey
 from .server.saved_states import CHECKPOINT
 from .server.state import checkpoint
+from .site_config import Placement, build_site_config
 from .telemetry.events import Event, ExternallyValidated, RoundCompleted, to_all
 from .telemetry.records import BEST_FILE, ExternalScore, JobWarning, Missing, RoundRecord
 from .tensors import precision
 from .transport.objects.tensor_file import open_tensor_file, read_values, write, write_values
+from .trust.policy.assignment import assign_locally
 
 Client = Callable[[FLModel], FLModel]
 
@@ -209,17 +210,17 @@ def _check_evaluators(spec: JobSpec, names: Sequence[str]) -> None:
 
 
 def _site_config(server: ServerConfig, site: str) -> SiteConfig:
-    spec = server.job.spec
-    examples = next(each.examples for each in spec.sites if each.name == site)
-    privacy = spec.privacy_at(site)
-    return SiteConfig(
-        job="test", uid="test", attempt=1, trust_domain="test", site=site, sites=tuple(s.name for s in spec.sites),
-        workflow=spec.workflow.model_dump(by_alias=True), workflow_code=server.workflow_code, server="", server_name="",
+    assignment = assign_locally(
+        server.job, site, uid=server.uid, attempt=server.attempt, trust_domain=server.trust_domain
+    )
+    placement = Placement(
+        server=server.listen,
+        tls=server.tls,
+        work=server.run / f"site-{site}",
+        workflow_code=server.workflow_code,
         workflow_siblings=server.workflow_siblings,
-        tls=server.tls, work=server.run / f"site-{site}", server_lost_seconds=0.0, evaluators=spec.evaluators,
-        **exchanged(spec.model.exchange, privacy), **restrictions(spec.workflow, privacy),
-        **protections(privacy, spec.workflow, len(spec.training_sites), examples),
-    )  # fmt: skip
+    )
+    return build_site_config(assignment, None, placement)
 
 
 def _outcome(config: ServerConfig) -> tuple[int, Any, bytes]:

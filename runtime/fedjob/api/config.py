@@ -3,7 +3,7 @@
 The writer may be newer than the reader: an upgrade of the operator does not update the images of training
 scripts. Defaults are therefore omitted, so that an older reader rejects a configuration only if it uses a
 feature that the reader lacks. A default that changes between versions, such as that of the quorum, is
-written explicitly.
+written explicitly. A setting that an image may ignore is a variable, as every reader rejects unknown fields.
 
 In the runtime, only this module, `environment` and `debug` read the environment.
 """
@@ -44,17 +44,16 @@ T = TypeVar("T", bound=BaseModel)
 CONFIG_VARIABLE = "FEDJOB_CONFIG"
 DATA_VARIABLE = "FEDJOB_DATA"
 BASE_VARIABLE = "FEDJOB_BASE_MODEL"  # the folder of spec.model.base
-DATA_SITES_VARIABLE = "FEDJOB_DATA_SITES"  # not a field, which an older client would reject
+DATA_SITES_VARIABLE = "FEDJOB_DATA_SITES"  # the sites of a local run that share this site's data
 OUTPUT_VARIABLE = "FEDJOB_OUTPUT"  # a folder for the script's own files, which stay at the site
-# Not fields, as older images are to run without them.
 MODEL_FOLDER_VARIABLE = "FEDJOB_MODEL_FOLDER"  # for the final model and the site's record; unset: it keeps no model
 RECORD_VARIABLE = "FEDJOB_RECORD"  # the counts of earlier pods, as far as the operator has them
 PROXY_VARIABLE = "FEDJOB_PROXY_URL"  # URL of the HTTP proxy to the server, which may contain a password
-NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # not a field: older images would reject the configuration for a mere label
+NAMESPACE_VARIABLE = "FEDJOB_JOB_NAMESPACE"  # for the labels of metrics
 PEER_HOST_VARIABLE = "FEDJOB_PEER_HOST"  # IP address at which other sites reach this one: that of the pod
-AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log. Older images ignore it
+AUDIT_VARIABLE = "FEDJOB_AUDIT_FILE"  # the client's audit log; empty: only the pod's log
 AUDIT_HEAD_VARIABLE = "FEDJOB_AUDIT_HEAD_FILE"  # from which the operator takes the last entry, after the process
-# The folder that all code of a job shares at a site, for what it has released. Older images ignore it.
+# The folder that all code of a job shares at a site, for what it has released.
 PRIVACY_VARIABLE = "FEDJOB_PRIVACY_FOLDER"
 STATE_LIMIT_VARIABLE = "FEDJOB_STATE_LIMIT_BYTES"  # above which the pod is evicted; the file system does not show it
 GPU_VARIABLE = "FEDJOB_GPU"  # nvidia or amd, if the pod has requested such a GPU
@@ -65,7 +64,6 @@ TASK_ANSWER_FILE = "answer"  # in the folder of a task, once its script has answ
 _SESSION_VARIABLE = "FEDJOB_SESSION"  # ID of the process that has joined the job; its child processes inherit it
 _sessions: list[int] = []  # the process of each open session; a fork inherits those of its parent
 LogFormat = Literal["text", "json"]
-# Not a field of ServerConfig, as the servers of earlier releases reject unknown ones.
 COMPLETED_ROUNDS_VARIABLE = "FEDJOB_COMPLETED_ROUNDS"
 TRACKING_VARIABLE = "FEDJOB_TRACKING_FILE"  # in which the sidecar for spec.tracking leaves its condition
 
@@ -132,7 +130,7 @@ class Noise(_Part):
     examples: int  # declared: the weight of each update
     epsilon: float  # of the whole job
     delta: float
-    charged: Charged | None = None  # with a budget. An image that counts only beside its other state rejects it
+    charged: Charged | None = None  # with a budget
 
 
 class ScriptLogSettings(BaseModel):
@@ -167,11 +165,11 @@ class ServerConfig(_Config):
     log: LogFormat = "text"
     slowdown: int = 1  # factor of all deadlines, in a local run whose sites take turns
     awaits_scripts: bool = False  # after a complete job, for as long as they run: a local runner ends them
-    continued_after: int = 0  # as in status.server; a server that cannot continue such a job rejects it
+    continued_after: int = 0  # as in status.server
 
 
 class SiteConfig(_Config):
-    """Configuration of a training process at a site."""
+    """Configuration of a training process at a site, from `site_config.build_site_config`."""
 
     job: str
     uid: str
@@ -180,7 +178,7 @@ class SiteConfig(_Config):
     site: str
     sites: tuple[str, ...]
     evaluators: tuple[str, ...] = ()  # those of `sites` that only evaluate
-    workflow: dict[str, Any]  # as in the job file, including defaults
+    workflow: dict[str, Any]  # as in the job file, including all defaults except None
     workflow_code: str = ""  # text of the file of a Custom workflow
     # The files that it imports, in a local run. On a cluster, they are among spec.trainer.files.
     workflow_siblings: dict[str, str] = Field(default_factory=dict)
@@ -438,7 +436,7 @@ def peer_host() -> str:
 
 
 def job_namespace() -> str:
-    """Return the job's namespace, for metric labels; "" if an older operator started this process."""
+    """Return the job's namespace, for metric labels; "" if the variable is not set."""
     return os.environ.get(NAMESPACE_VARIABLE, "")
 
 

@@ -225,12 +225,14 @@ class Client:
 
     def get_config(self) -> dict[str, Any]:
         """See `fedjob.get_config`."""
+        from ..api.v1alpha1.workflows import restore_unset_fields
+
         self._check_open()
         return {
             "job": {"name": self.config.job, "uid": self.config.uid},
             "site": self.config.site,
             "sites": sorted(self.config.sites),
-            "workflow": dict(self.config.workflow),
+            "workflow": restore_unset_fields(self.config.workflow),
         }
 
     def system_info(self) -> dict[str, Any]:

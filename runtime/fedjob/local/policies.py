@@ -9,13 +9,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
-from ..api import FederatedJob, PolicySpec, config
+from ..api import FederatedJob, PolicySpec
 from ..api.v1alpha1.policy import AllowedImage, Check, Origin, Rule
 from ..errors import ConfigError
 from ..trust.policy.allow_list import repository_of
-from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
+from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
 
 _READS_SUBMITTER = re.compile(r"\bsubmitter\s*[.\[]")
 log = logging.getLogger("fedjob.local")
@@ -42,7 +41,7 @@ def admit(job: FederatedJob, policies: Mapping[str, PolicyFile]) -> None:
     refusals: dict[tuple[Path, str], list[str]] = {}
     for site, policy in policies.items():
         local = policy.spec.model_copy(update={"rules": tuple(_applicable(each, job) for each in policy.spec.rules)})
-        assignment = imagined(job, site, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
+        assignment = preview_assignment(job, site, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
         verdict = decide(local, assignment, datetime.now(UTC)).verdict
         if verdict.status == "False":
             refusals.setdefault((policy.path, verdict.message), []).append(site)
@@ -90,12 +89,6 @@ def not_applied(policy: PolicySpec, job: FederatedJob, *, as_site: bool = False)
         yield "the ledger of budgets (the job is judged as if nothing were spent, and is not charged)"
     if policy.pods.model_dump(exclude_defaults=True):
         yield "pods, except env and imageMirrors" if as_site else "pods"
-
-
-def restrictions(job: FederatedJob, site: str, policy: PolicyFile | None) -> dict[str, Any]:
-    """Return what the job and a site's policy demand of the site's client. Pins still require encryption."""
-    found = config.restrictions(job.spec.workflow, job.spec.privacy_at(site), policy.spec if policy else None)
-    return found | {"peer_keys": ()}
 
 
 def check_kept(before: Mapping[str, Mapping[str, str]], policies: Mapping[str, PolicyFile], job: FederatedJob) -> None:

@@ -27,16 +27,17 @@ from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
-from ..privacy.settings import protections
 from ..results import run_folder
 from ..results.run_folder import JOB_FILE, take_lock
 from ..server.state import attempts, formats
 from ..server.state.job_record import JobRecord
+from ..site_config import Placement, build_site_config
 from ..telemetry.records import (
     METRICS_FILE,
 )
 from ..telemetry.site_record import SCRIPT_FOLDER
 from ..trust.audit import AUDIT_FOLDER
+from ..trust.policy.assignment import assign_locally
 from ..trust.security import certificates, spiffe
 from ..trust.security.certificates import Credentials
 from . import containers, gpus, policies, site_folder, subreaper, workflow_files
@@ -432,29 +433,19 @@ def _aggregator_processes(run: Run, server: Process) -> Iterator[Process]:
 
 def _site_process(run: Run, site: Site, directory: Path, data_sites: list[str], devices: str | None) -> Process:
     spec, policy = run.job.spec, run.job.spec.failure_policy
-    privacy = spec.privacy_at(site.name)
-    config = configuration.SiteConfig(
-        job=run.job.metadata.name,
-        uid=run.uid,
-        attempt=run.attempt,
-        trust_domain=spiffe.TRUST_DOMAIN,
-        site=site.name,
-        sites=tuple(sorted(s.name for s in spec.sites)),
-        evaluators=spec.evaluators,
-        workflow=spec.workflow.model_dump(mode="json", by_alias=True),
-        workflow_code=workflow_files.workflow_code(spec, run.source),
-        workflow_siblings=workflow_files.read_siblings(spec, run.source),
-        **configuration.exchanged(spec.model.exchange, privacy),
-        **protections(privacy, spec.workflow, len(spec.training_sites), site.examples),
-        **policies.restrictions(run.job, site.name, run.policies.get(site.name)),
+    assignment = assign_locally(run.job, site.name, uid=run.uid, attempt=run.attempt, trust_domain=spiffe.TRUST_DOMAIN)
+    placement = Placement(
         server=run.address_for(site.name),
-        server_name="localhost",
         tls=run.keys / site.name,
         work=run.folder / "state" / "sites" / site.name,
-        server_lost_seconds=policy.server_lost_seconds,
         peer_port=0 if spec.workflow.traits.models_stay_at_sites else None,
         metrics=run.metrics.get(site.name),
+        workflow_code=workflow_files.workflow_code(spec, run.source),
+        workflow_siblings=workflow_files.read_siblings(spec, run.source),
+        has_site_keys=False,
     )
+    policy_file = run.policies.get(site.name)
+    config = build_site_config(assignment, policy_file.spec if policy_file else None, placement)
     path = run.keys / f"{site.name}.json"
     configuration.write(path, config)
     inherited = configuration.inherited()

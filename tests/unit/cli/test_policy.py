@@ -12,15 +12,17 @@ from typer.testing import CliRunner
 
 import fedjob
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.config import read_site
 from fedjob.api.limits import MATRIX_SITES
 from fedjob.cli.commands import app
 from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads
 from fedjob.jobfile.resources import load_policy
-from fedjob.local.policies import restrictions
 from fedjob.local.policy_files import for_run
+from fedjob.local.processes import prepared
+from fedjob.local.run import Run
 from fedjob.trust.policy.approval import assignment_digest
-from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
+from fedjob.trust.policy.assignment import DEFAULT_HUB, preview_assignment
 from fedjob_operator.controllers.federatedjob.manifests.server import ServerContext
 from fedjob_operator.controllers.federatedjob.manifests.site_job import site_job
 from fedjob_operator.settings import Settings
@@ -143,7 +145,7 @@ def test_a_job_is_judged_as_submit_and_the_hub_would_send_it() -> None:
     assert (code, "code in the job (trainer.files) is not allowed" in out) == (1, True)
     job, settings = loads(JOB), Settings(namespace="hub", runtime_image="i", identity="test")
     written = site_job(ServerContext(job, "unknown", 1, settings, 1), "a", "site-a", forgiven=0, suspend=False)["spec"]
-    made = imagined(job, "a", "default", DEFAULT_HUB, "i")
+    made = preview_assignment(job, "a", "default", DEFAULT_HUB, "i")
     assert made == SiteJobSpec.model_validate({**written, "server": made.server})
 
 
@@ -209,8 +211,10 @@ def test_a_local_run_gives_each_site_its_policy_and_names_what_it_cannot_apply(c
     Path("rest.yaml").write_text(json.dumps({"rules": [{**RULE, "workflows": ["Swarm"]}]}))
     job = loads(JOB.replace("{rounds", "{type: Swarm, rounds").replace('image: "reg.example/digits:1", ', ""))
     found = for_run(["a=own.yaml", "rest.yaml"], job)
-    assert [restrictions(job, site, found[site])["require_encryption"] for site in "ab"] == [True, False]
-    assert restrictions(job, "a", found["a"])["peer_keys"] == ()
+    with prepared(Run(job, Path("runs/01").resolve(), Path.cwd(), {"ct": Path()}, policies=found), resume=False) as run:
+        configs = [read_site(str(run.keys / f"{site}.json")) for site in "ab"]
+    assert [config.require_encryption for config in configs] == [True, False]
+    assert configs[0].peer_keys == ()
     said = capsys.readouterr().err
     assert all(part in said for part in ("images", "from.hubs", "read submitter", "manual approval", "peers.keys"))
     assert all(part in said for part in ("from.namespaces", "from.submitters", "pods"))

@@ -2,74 +2,45 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
+
+from pydantic import BaseModel
 
 from fedjob import __version__
 from fedjob.api import FailurePolicy, FederatedJob, JobSpec, Site, SiteJobSpec
 
-from ...api.v1alpha1.base_model import Base
+from ...api.v1alpha1.base_model import AssignedBase, Base
+from ...api.v1alpha1.site_job import AssignedJob, AssignedRestarts, AssignedServer, AssignedTrainer
 
 # The defaults of the hub's chart, for a decision without a hub.
 DEFAULT_HUB = "fedjob.local"
 DEFAULT_IMAGE = f"localhost/fedjob-runtime:{__version__}"
 
+# The hub or the site sets these fields of an assignment, even if the job has one of the same name.
+_NOT_REQUESTED: Final = frozenset({"trust_domain", "job", "server", "suspend", "submitter", "approval"})
+_UNKNOWN_BASE: Final = {"digest": "0" * 64, "size": 1}  # no files have this digest
+
 
 def requested(spec: JobSpec, site: str, default_image: str, forgiven: int = 0) -> dict[str, Any]:
-    """Return those fields of a SiteJob's spec that follow from a job's spec. forgiven: restarts that do not count."""
-    entry = next(entry for entry in spec.sites if entry.name == site)
-    privacy = spec.privacy_at(site).model_dump(by_alias=True, exclude_defaults=True)
-    return {
-        "site": site,
-        "sites": sorted(entry.name for entry in spec.training_sites),
-        **({"evaluators": list(spec.evaluators)} if spec.evaluators else {}),
-        "workflow": spec.workflow.model_dump(mode="json", by_alias=True, exclude_none=True),
-        "exchange": spec.model.exchange.model_dump(mode="json", by_alias=True, exclude_none=True),
-        "trainer": _trainer(spec, entry, default_image),
-        "scheduling": spec.scheduling.model_dump(mode="json", by_alias=True, exclude_none=True),
-        "restarts": _restarts(spec.failure_policy, forgiven),
-        "serverLostSeconds": spec.failure_policy.server_lost_seconds,
-        **entry.model_dump(by_alias=True, include={"data", "data_version", "examples", "token"}, exclude_none=True),
-        **({"privacy": privacy} if privacy else {}),
-        **spec.model_dump(by_alias=True, include={"study"}, exclude_none=True),
-        **({"deliverModel": False} if spec.model.deliver is False else {}),
-        **({"base": _base(spec.model.base)} if spec.model.base else {}),
-    }
+    """Return those fields of a SiteJob's spec that follow from a job's spec, as the hub writes them.
+
+    forgiven: the number of restarts that do not count.
+    """
+    fields = _derive_fields(spec, site, default_image, forgiven)
+    assignment = SiteJobSpec.model_construct(**fields)
+    document = assignment.model_dump(mode="json", include=set(fields), exclude_none=True)
+    document["privacy"] = assignment.privacy.model_dump(exclude_defaults=True)
+    trainer = document["trainer"]
+    trainer["resources"] = assignment.trainer.resources.model_dump(exclude_defaults=True)
+
+    # Server-side apply turns a mapping that has become empty into null, which the API server rejects.
+    _remove_empty(document, "privacy")
+    _remove_empty(trainer, "files", "resources")
+    _remove_empty(document["restarts"], "rules")
+    return document
 
 
-def _base(base: Base) -> dict[str, Any]:
-    """Return the base model without the submitter's path. No files have the digest that stands for an unknown one."""
-    return {"digest": "0" * 64, "size": 1} | base.model_dump(exclude={"path"}, exclude_none=True)
-
-
-def _restarts(policy: FailurePolicy, forgiven: int) -> dict[str, Any]:
-    found: dict[str, Any] = {"allowed": policy.site_restarts, "forgiven": forgiven}
-    rules = [rule for rule in policy.rules if rule.role == "Client"]
-    if rules:
-        found["rules"] = [rule.model_dump(mode="json", by_alias=True, exclude_none=True) for rule in rules]
-    return found
-
-
-def _trainer(spec: JobSpec, site: Site, default_image: str) -> dict[str, Any]:
-    """Return the job's trainer, with the site's arguments, environment, resources and GPU type."""
-    trainer = spec.trainer
-    env = {variable.name: variable for variable in (*trainer.env, *site.env)}
-    resources = site.resources if site.resources is not None else trainer.resources
-    gpu_type = site.gpu_type or trainer.gpu_type
-    mappings = {"files": dict(trainer.files), "resources": resources.model_dump(exclude_defaults=True)}
-    return {
-        "image": trainer.image or default_image,
-        "command": [*trainer.command, *site.args],
-        "env": [variable.model_dump(mode="json", by_alias=True, exclude_none=True) for variable in env.values()],
-        # Server-side apply turns a mapping that has become empty into null, which the API server rejects.
-        **{name: mapping for name, mapping in mappings.items() if mapping},
-        **({"gpuType": gpu_type} if gpu_type else {}),
-        "processesPerNode": trainer.processes_per_node,
-        "nodes": trainer.nodes,
-        **({"sharedMemory": trainer.shared_memory} if trainer.shared_memory is not None else {}),
-    }
-
-
-def imagined(job: FederatedJob, site: str, namespace: str, hub: str, default_image: str) -> SiteJobSpec:
+def preview_assignment(job: FederatedJob, site: str, namespace: str, hub: str, default_image: str) -> SiteJobSpec:
     """Return the assignment that a hub would write for a job. Its UID and its server, which no rule reads, are made up.
 
     Raises ValidationError.
@@ -83,3 +54,78 @@ def imagined(job: FederatedJob, site: str, namespace: str, hub: str, default_ima
             **requested(job.spec, site, default_image),
         }
     )
+
+
+def assign_locally(job: FederatedJob, site: str, *, uid: str, attempt: int, trust_domain: str) -> SiteJobSpec:
+    """Return the assignment of a site whose server runs on the same machine. Its placement has the server's port.
+
+    Nothing is validated: `fedjob.testing` accepts jobs that no hub would, and a local run starts sooner.
+    """
+    metadata = job.metadata
+    return SiteJobSpec.model_construct(
+        trust_domain=trust_domain,
+        job=AssignedJob.model_construct(name=metadata.name, namespace=metadata.namespace, uid=uid, attempt=attempt),
+        server=AssignedServer.model_construct(address="localhost", name="localhost"),
+        **_derive_fields(job.spec, site, DEFAULT_IMAGE, forgiven=0),
+    )
+
+
+def copy_same_named(target: type[BaseModel], *sources: BaseModel) -> dict[str, Any]:
+    """Return the values that the sources have for the fields of `target`. A later source overrides an earlier one.
+
+    None counts as no value, so that the target's default applies.
+    """
+    values = {}
+    for source in sources:
+        for name, value in source:
+            if name in target.model_fields and value is not None:
+                values[name] = value
+    return values
+
+
+def _derive_fields(spec: JobSpec, site: str, default_image: str, forgiven: int) -> dict[str, Any]:
+    """Return the requested fields of an assignment. Most are copied from the job's field of the same name."""
+    entry = next(entry for entry in spec.sites if entry.name == site)
+    copied = copy_same_named(SiteJobSpec, spec, spec.model, spec.failure_policy, entry)
+    fields = {name: value for name, value in copied.items() if name not in _NOT_REQUESTED}
+    fields |= {
+        "site": site,
+        "sites": tuple(sorted(entry.name for entry in spec.training_sites)),
+        "evaluators": spec.evaluators or None,
+        "privacy": spec.privacy_at(site),
+        "trainer": _derive_trainer(spec, entry, default_image),
+        "restarts": _derive_restarts(spec.failure_policy, forgiven),
+    }
+    if spec.model.base is not None:
+        fields["base"] = _derive_base(spec.model.base)
+    if spec.model.deliver is False:
+        fields["deliver_model"] = False
+    return fields
+
+
+def _derive_trainer(spec: JobSpec, site: Site, default_image: str) -> AssignedTrainer:
+    """Return the job's trainer, with the site's arguments, environment, resources and GPU type."""
+    trainer = spec.trainer
+    variables = {variable.name: variable for variable in (*trainer.env, *site.env)}
+    fields = copy_same_named(AssignedTrainer, trainer, site)
+    fields["image"] = trainer.image or default_image
+    fields["command"] = (*trainer.command, *site.args)
+    fields["env"] = tuple(variables.values())
+    return AssignedTrainer.model_construct(**fields)
+
+
+def _derive_restarts(policy: FailurePolicy, forgiven: int) -> AssignedRestarts:
+    rules = tuple(rule for rule in policy.rules if rule.role == "Client")
+    return AssignedRestarts.model_construct(allowed=policy.site_restarts, forgiven=forgiven, rules=rules)
+
+
+def _derive_base(base: Base) -> AssignedBase:
+    """Return the base model without the submitter's path."""
+    fields: dict[str, Any] = _UNKNOWN_BASE | copy_same_named(AssignedBase, base)
+    return AssignedBase.model_construct(**fields)
+
+
+def _remove_empty(document: dict[str, Any], *names: str) -> None:
+    for name in names:
+        if not document[name]:
+            del document[name]

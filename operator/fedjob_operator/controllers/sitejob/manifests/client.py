@@ -21,20 +21,16 @@ from fedjob.api.config import (
     PROXY_VARIABLE,
     STATE_LIMIT_VARIABLE,
     Charged,
-    SiteConfig,
-    exchanged,
-    restrictions,
     text,
 )
 from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
-from fedjob.api.v1alpha1.workflows.custom import code_in
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 from fedjob.base.environment import CPUS_VARIABLE, FIXED_HASH_SEED
 from fedjob.base.text.last_error import TERMINATION_VARIABLE
-from fedjob.privacy.settings import protections
+from fedjob.site_config import Placement, build_site_config
 from fedjob.trust.audit import AUDIT_FOLDER
 from fedjob.trust.policy.budgets import privacy_folder
 from fedjob.trust.policy.limits import accelerators
@@ -133,29 +129,16 @@ def config_map(at: ClientContext) -> Manifest:
     """Return the ConfigMap with the client's configuration and the script's files."""
     spec = at.spec
     relay = at.settings.containers.relay
-    config = SiteConfig(
-        job=spec.job.name,
-        uid=spec.job.uid,
-        attempt=spec.job.attempt,
-        trust_domain=spec.trust_domain,
-        site=spec.site,
-        sites=spec.all_sites,
-        evaluators=spec.evaluators or (),
-        workflow=spec.workflow.model_dump(mode="json", exclude_none=True),
-        workflow_code=code_in(spec.trainer.files, spec.workflow),  # never from the image: inlineCode covers it
-        **exchanged(spec.exchange, spec.privacy),
-        **protections(spec.privacy, spec.workflow, len(spec.sites), spec.examples, at.charged),
-        **restrictions(spec.workflow, spec.privacy, at.policy),
+    placement = Placement(
         server=spec.server.address,
-        server_name=spec.server.name,
         relay=relay,
         tls=Path(names.TLS_FOLDER),
         work=Path(names.STATE_FOLDER),
-        server_lost_seconds=spec.server_lost_seconds,
         peer_port=names.PEER_PORT if at.peer_namespaces else None,
         metrics=names.METRICS_LISTEN if relay is None else None,
         log="json",
     )
+    config = build_site_config(spec, at.policy, placement, at.charged)
     data = {names.CONFIG_FILE: text(config), **code.data(spec.trainer.files)}
     if is_sent(at.policy, spec.privacy):
         data |= script_log.PERMIT

@@ -6,9 +6,11 @@ A new workflow needs a module here, a place in `AnyWorkflow`, a module in `fedjo
 `fedjob.algorithms`. A site runs it only if its policy names it, unless it is added to `policy.DEFAULT_WORKFLOWS`.
 """
 
+import copy
 from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, Final, get_args
 
+from ..fields import Part
 from ..traits import UNKNOWN_WORKFLOW, Traits
 from ..workflow import BY_TYPE, DEFAULT_TYPE, Workflow
 from .alone import Alone
@@ -102,6 +104,39 @@ def traits_of(workflow_type: str | None) -> Traits:
 def read_rounds(workflow: Mapping[str, Any]) -> int:
     """Return the rounds of a stored `spec.workflow`. The API server lets a workflow of a single round omit them."""
     return int(workflow.get("rounds", 1))
+
+
+def restore_unset_fields(workflow: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of a workflow that was dumped without None, with None in each of its unset fields.
+
+    Nothing is validated, so a field that only a later release knows is kept as it is.
+    """
+    return _restore_part(copy.deepcopy(dict(workflow)), CLASSES.get(workflow["type"], Workflow))
+
+
+def _restore_part(given: dict[str, Any], part: type[Part]) -> dict[str, Any]:
+    restored = {}
+    for name, field in part.model_fields.items():
+        key = field.alias or name
+        if key in given:
+            restored[key] = _restore_value(given[key], _find_part(field.annotation))
+        elif field.default is None and field.exclude_if is None:
+            restored[key] = None
+    return restored | {key: value for key, value in given.items() if key not in restored}
+
+
+def _restore_value(value: Any, part: type[Part] | None) -> Any:
+    if part is not None and isinstance(value, dict):
+        return _restore_part(value, part)
+    if part is not None and isinstance(value, list):
+        return [_restore_value(entry, part) for entry in value]
+    return value
+
+
+def _find_part(annotation: Any) -> type[Part] | None:
+    """Return the class in an annotation such as `StopWhen | None` or `tuple[Feature, ...]`; None for plain values."""
+    candidates = (annotation, *get_args(annotation))
+    return next((each for each in candidates if isinstance(each, type) and issubclass(each, Part)), None)
 
 
 def types_where(holds: Callable[[Traits], bool]) -> tuple[str, ...]:
