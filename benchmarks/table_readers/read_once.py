@@ -22,17 +22,18 @@ SCHEMA = {
 
 
 def main(reader: str, path: Path) -> None:
+    encoding = "cp1252" if path.stem == "German" else None
     if reader == "pandas":
         dialect = {"sep": ";", "decimal": ","} if path.stem == "German" else {}
         start = time.process_time()
-        table = pd.read_csv(path, usecols=COLUMNS, **dialect)
+        table = pd.read_csv(path, usecols=COLUMNS, encoding=encoding, **dialect)
     else:
         import fedjob
 
         # As for pandas, imports are not timed.
         importlib.import_module(f"fedjob.tabular.tables.{'validation' if reader == 'schema' else 'reading'}")
         start = time.process_time()
-        table = fedjob.read_table(path, COLUMNS, schema=SCHEMA if reader == "schema" else None)
+        table = fedjob.read_table(path, COLUMNS, schema=SCHEMA if reader == "schema" else None, encoding=encoding)
     seconds = time.process_time() - start
     # Unlike ru_maxrss, it does not include the memory that the parent had before exec.
     peak = int(Path("/proc/self/status").read_text(encoding="ascii").split("VmHWM:")[1].split()[0]) * 1024

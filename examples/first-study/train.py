@@ -10,7 +10,7 @@ import fedjob
 model = {"weights": np.zeros(3)}
 fedjob.init(model)
 
-rows = fedjob.read_table(Path(os.environ["FEDJOB_DATA"], "data.csv"))
+rows = fedjob.read_table(Path(os.environ["FEDJOB_DATA"], "data.csv"), encoding=os.environ.get("DATA_ENCODING"))
 x = np.column_stack([np.ones(len(rows)), (rows["age"] - 60) / 12, (rows["bmi"] - 27) / 4])
 y = rows["ill"].to_numpy()
 test = np.arange(len(rows)) % 4 == 0

@@ -9,6 +9,7 @@ import pandas as pd
 import fedjob
 
 SCHEMA = json.loads(Path(__file__).with_name("schema.json").read_bytes())
+ENCODING = os.environ.get("DATA_ENCODING")  # for a site whose files are not in UTF-8, such as cp1250
 LABEL = "fraud"
 # Other columns of a bank's file are not read, so a name never reaches the model.
 FEATURES = [field["name"] for field in SCHEMA["fields"] if field["name"] not in ("id", LABEL)]
@@ -30,7 +31,7 @@ def load(folder, site):
 
 
 def read(path):
-    rows = fedjob.read_table(path, schema=SCHEMA)
+    rows = fedjob.read_table(path, schema=SCHEMA, encoding=ENCODING)
     if empty := [name for name in rows if rows[name].isna().all()]:
         raise ValueError(f'{path.name}: the column "{empty[0]}" has no values')
     if rows[LABEL].all():

@@ -12,6 +12,8 @@ import pandas as pd
 
 import fedjob
 
+ENCODING = os.environ.get("DATA_ENCODING")  # for a site whose files are not in UTF-8, such as cp1250
+
 
 @dataclass(frozen=True)
 class Cohort:
@@ -33,10 +35,10 @@ def load(site, options):
     if given := os.environ.get("FEDJOB_DATA"):
         path = Path(given, "data.csv") if Path(given).is_dir() else given
         if options.schema_file:
-            return fedjob.read_table(path, columns(options), schema=options.schema_file), False
+            return fedjob.read_table(path, columns(options), schema=options.schema_file, encoding=ENCODING), False
         codes = {options.event: [options.event_value, options.censored_value], options.group: options.levels}
         text = [name for name, values in codes.items() if any(isinstance(value, str) for value in values)]
-        return fedjob.read_table(path, columns(options), text=text), False
+        return fedjob.read_table(path, columns(options), text=text, encoding=ENCODING), False
     try:
         from lifelines.datasets import load_lung
     except ImportError:

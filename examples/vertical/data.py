@@ -1,10 +1,12 @@
 """The table of each party, as its schema describes it."""
 
 import json
+import os
 from pathlib import Path
 
 import fedjob
 
+ENCODING = os.environ.get("DATA_ENCODING")  # for a site whose files are not in UTF-8, such as cp1250
 LABEL = "default"
 SCHEMAS = {party: Path(__file__).with_name(f"{party}.schema.json") for party in ("bank", "bureau")}
 
@@ -17,7 +19,7 @@ def features(party):
 
 def load(folder, party):
     """Return a party's rows, indexed by ID, with standardized features. The schema rejects duplicate IDs."""
-    rows = fedjob.read_table(Path(folder, f"{party}.csv"), schema=SCHEMAS[party]).set_index("id")
+    rows = fedjob.read_table(Path(folder, f"{party}.csv"), schema=SCHEMAS[party], encoding=ENCODING).set_index("id")
     values = rows[features(party)]
     if empty := [name for name in values if values[name].isna().all()]:
         raise ValueError(f'{party}.csv: the column "{empty[0]}" has no values')

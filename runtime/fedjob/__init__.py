@@ -249,14 +249,15 @@ def read_table(
     not_missing: default markers that are ordinary values in text columns, such as ["NA"] for Namibia.
     decimal: the decimal mark, for a file in which 1,234 or 1.234 is ambiguous.
     separator: the character between cells, if it is not a comma, semicolon, tab or "|".
-    encoding: of a file that is not in UTF-8, UTF-16 or Windows-1252, such as "cp1251".
+    encoding: of a CSV file that is not in UTF-8, such as "cp1250" or "utf-16-le". It is never guessed.
     sheet: the name of a workbook's sheet, if several could hold the table.
     header_line: the number of the header's line, from 1, if it is not detected.
     skip_lines: the numbers of lines to leave out, such as totals or a second header; -1 is the last row.
     all_rows: treat every row below the header as data, even if it looks like a total or a note.
     max_bytes: the size limit of the unpacked file; 2 GiB by default.
-    Raises OSError if the file cannot be read, and ValueError if a column is missing, a number is in doubt or the
-    schema is violated. The message names the site, the column and the line or rule, and quotes no cell.
+    Raises OSError if the file cannot be read, and ValueError if its text is not in the encoding, a column is missing,
+    a number is in doubt or the schema is violated. The message names the site, the column and the line or rule, and
+    quotes no cell.
 
         table = fedjob.read_table("patients.csv", ["age", "bmi"], text=["diagnosis"])
         table = fedjob.read_table("patients.xlsx", schema="schema.json")

@@ -24,7 +24,7 @@ WRITERS = {
     "chats.jsonl": lambda path: path.write_text("\n".join(json.dumps(chat, indent=2) for chat in CHATS)),
     "chats.parquet": pd.DataFrame(CHATS).to_parquet,
     "indexed.csv": TABLE.to_csv,
-    "excel.csv": lambda path: TABLE.to_csv(path, sep=";", index=False, encoding="cp1252", lineterminator="\r\n"),
+    "excel.csv": lambda path: TABLE.to_csv(path, sep=";", index=False, encoding="utf-8-sig", lineterminator="\r\n"),
     "book.xlsx": lambda path: TABLE.to_excel(path, index=False),
 }
 
@@ -45,6 +45,15 @@ def test_every_format_gives_the_same_texts(name, data, tmp_path):
     WRITERS[name](tmp_path / f"data.{name}")
     train, test = data["load"]("sft")
     assert list_texts(train + test) == sorted(PAIRS)
+
+
+def test_a_site_names_the_encoding_of_its_csv_file(data, tmp_path, monkeypatch):
+    (tmp_path / "data.csv").write_text("prompt,completion\nКто починит?,ИТ\nГде?,Здесь\n", "cp1251")
+    with pytest.raises(ValueError, match=r"data.csv: line 2 is not text in UTF-8; .* with DATA_ENCODING"):
+        data["load"]("sft")
+    monkeypatch.setenv("DATA_ENCODING", "cp1251")
+    train, test = data["load"]("sft")
+    assert list_texts(train + test) == [("Где?", "Здесь"), ("Кто починит?", "ИТ")]
 
 
 def test_each_answer_of_a_conversation_is_an_example_on_the_same_side(data, tmp_path):

@@ -97,6 +97,19 @@ def test_only_sites_with_the_same_path_divide_a_table(env, caplog):
     assert ("--data overrides" in caplog.text) == (env == SYNTHETIC)
 
 
+@pytest.mark.integration
+def test_sites_with_different_encodings_read_the_same_categories():
+    create_with_schema(COLUMNS | {"city": ["Łódź", "Gdańsk", "Kraków"] * 20})
+    Path("windows.csv").write_text(Path("data.csv").read_text("utf-8-sig"), "cp1250")
+    sites = [{"name": "a", "data": "a"}, {"name": "b", "data": "b"}]
+    with pytest.raises(ValueError, match=r"windows.csv: line 2 is not text in UTF-8; .* with DATA_ENCODING"):
+        call_at_sites(load_data, sites, [], a="data.csv", b="windows.csv")
+
+    sites[1]["env"] = [{"name": "DATA_ENCODING", "value": "cp1250"}]
+    a, b = call_at_sites(load_data, sites, [], a="data.csv", b="windows.csv")
+    np.testing.assert_equal(a, b)
+
+
 def test_real_sites_keep_all_rows_of_data_with_the_same_name():
     def as_on_a_cluster():
         del os.environ[config.DATA_SITES_VARIABLE]

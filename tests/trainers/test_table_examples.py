@@ -150,7 +150,7 @@ def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
     path = example.tables / f"{example.spec.sites[1].name}.csv"
     rows = fedjob.read_table(path, text=["id"])
     saved = rows.assign(name="Müller").iloc[:, ::-1].rename(columns=str.upper).to_csv(sep=";", decimal=",")
-    path.write_text(f"Export März\n\n{saved};;\n", encoding="cp1252", newline="\r\n")
+    path.write_text(f"Export März\n\n{saved};;\n", encoding="utf-8-sig", newline="\r\n")
     assert example.run_in_memory().file == clean.file
 
     if example.name == "heart":

@@ -144,3 +144,51 @@ def test_an_unreadable_file_names_the_option_and_the_others_are_checked(patients
     assert run("check", "schema.json", "train.csv", "--decimal", ".").exit_code == 0
     done = run("check", "train.csv", "schema.json")
     assert (done.exit_code, done.stderr) == (2, "train.csv: line 1, column 1: not valid JSON: Expecting value\n")
+
+
+@pytest.fixture
+def two_encodings(tmp_path, monkeypatch):
+    """Write the same patients in UTF-8 and in Windows-1250, and a schema with their key."""
+    monkeypatch.chdir(tmp_path)
+    text = "id,city\n" + "".join(f"Ż-{number},Łódź\n" for number in range(18))
+    Path("utf8.csv").write_text(text, "utf-8")
+    Path("windows.csv").write_text(text, "cp1250")
+    Path("key.json").write_text(json.dumps({"fields": [{"name": "id", "type": "string"}], "primaryKey": ["id"]}))
+
+
+@pytest.mark.usefixtures("two_encodings")
+def test_shared_patients_are_found_across_encodings():
+    check = ["check", "key.json", "utf8.csv", "windows.csv"]
+    done = run(*check)
+    assert done.exit_code == 2
+    assert re.search("windows.csv: line 2 is not text in UTF-8; .* with --encoding windows.csv=NAME", done.output)
+
+    for encodings in (["./windows.csv=cp1250"], ["utf8.csv=utf-8", "cp1250"]):
+        done = run(*check, *(f"--encoding={each}" for each in encodings))
+        assert done.exit_code == 1
+        assert '18 values of column "id" are in both files' in done.output
+
+
+@pytest.mark.usefixtures("two_encodings")
+def test_a_draft_needs_the_encoding_of_its_file():
+    done = run("schema", "windows.csv")
+    assert done.exit_code == 2
+    assert done.output.endswith("with --encoding\n")
+    drafted = json.loads(run("schema", "windows.csv", "--encoding", "cp1250").stdout)
+    assert drafted["fields"][1]["constraints"]["enum"] == ["Łódź"]
+
+
+@pytest.mark.usefixtures("two_encodings")
+@pytest.mark.parametrize(
+    ("encodings", "message"),
+    [
+        (["polish"], "encoding is 'polish', expected a name"),
+        (["other.csv=cp1250"], "other.csv is not among the files to check"),
+        (["utf-8", "cp1250"], "write --encoding FILE=NAME for each file"),
+    ],
+)
+def test_a_wrong_encoding_option_gets_one_error(encodings, message):
+    done = run("check", "key.json", "utf8.csv", "windows.csv", *(f"--encoding={each}" for each in encodings))
+    assert done.exit_code == 2
+    [line] = done.output.splitlines()
+    assert message in line

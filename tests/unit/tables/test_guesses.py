@@ -155,13 +155,6 @@ def test_one_wanted_name_finds_the_header_below_a_wide_title(read):
     assert read(";age\n0;61,5\n", ["age"]).age.tolist() == [61.5]  # one column and pandas' index
 
 
-def test_text_that_the_encoding_garbles_is_rejected(read):
-    content = "name;x\nŤažký;1\n".encode("cp1250")
-    with pytest.raises(ValueError, match=r'line 2, column "name": .* encoding='):
-        read(content)
-    assert read(content, encoding="cp1250").name[0] == "Ťažký"
-
-
 def test_the_size_limit_holds_before_a_file_is_read(read, tmp_path):
     (path := tmp_path / "large.csv").touch()
     os.truncate(path, 2**40)
@@ -190,6 +183,8 @@ def test_a_pipe_is_read():
         {"missing": [None]},
         {"not_missing": "NA"},
         {"encoding": "x"},
+        {"encoding": "hex"},
+        {"encoding": 1250},
         {"sheet": 0},
     ],
     ids=str,

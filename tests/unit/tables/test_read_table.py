@@ -23,10 +23,8 @@ SAME = {
     "padding": CLEAN.replace(",", " | "),
     "declared separator": "\ufeffsep=;\r\n" + GERMAN,
     "mark before a quote": CLEAN.replace("id", '\ufeff"id, own"'),
-    "Windows": GERMAN.replace("\n", "\r\n").encode("cp1252"),
+    "Windows": GERMAN.replace("\n", "\r\n").encode("utf-8-sig"),
     "old Mac": CLEAN.replace("\n", "\r"),
-    "UTF-16": CLEAN.encode("utf-16"),
-    "UTF-16 without a mark": CLEAN.encode("utf-16-be"),
     "gzip": gzip.compress(CLEAN.encode()),
     "blank rows": CLEAN.replace("\n", "\n\n,,,\n"),
     "title": "Export, March\n\n" + GERMAN,
@@ -54,8 +52,6 @@ SAME = {
     "SAS": CLEAN.replace(",,", ",.A,"),
     "PostgreSQL": CLEAN.replace(",0\n", ",f\n").replace(",1\n", ",t\n").replace(",,", ",\\N,"),
     "row names of R": '"größe","amount","y"\n' + re.sub(r"(?m)^(\d)", r'"\1"', ROWS),
-    "Windows-1250 in an unused column": GERMAN.encode("cp1252").replace(b"\n2", "\nŤažký".encode("cp1250")),
-    "a stray byte in UTF-8": CLEAN.encode().replace(b"\n2", b"\nM\xfcller"),
     "line break in a cell": CLEAN.replace("\n2,", '\n"a, b\nc, d, e",'),
 }
 REFUSED = {

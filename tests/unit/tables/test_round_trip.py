@@ -62,8 +62,9 @@ def write_csv(draw, numbers, text):
     csv.writer(content := io.StringIO(), delimiter=separator, quoting=quoting, lineterminator=end).writerows(
         arrange(draw, columns)
     )
-    encoded = content.getvalue().encode(draw.choice(["utf-8", "utf-8-sig", "utf-16", "cp1252"]))
-    return gzip.compress(encoded) if draw.random() < 0.1 else encoded, decimal
+    encoding = draw.choice(["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+    encoded = content.getvalue().encode(encoding)
+    return gzip.compress(encoded) if draw.random() < 0.1 else encoded, decimal, encoding
 
 
 def write_workbook(draw, numbers, text):
@@ -74,22 +75,22 @@ def write_workbook(draw, numbers, text):
         for cell in row:
             cell.data_type = "s" if isinstance(cell.value, str) else cell.data_type  # "=1+1" is text
     book.save(content := io.BytesIO())
-    return content.getvalue(), "."
+    return content.getvalue(), ".", None
 
 
 def check_seed(read, monkeypatch, seed):
-    """Return whether the file was read without further arguments."""
+    """Return whether the file was read without `decimal`."""
     draw = random.Random(seed)
     monkeypatch.setattr(decoding, "BLOCK_BYTES", draw.choice([200, 1000, 2**19]))
     numbers, text = draw_table(draw)
     expected = pd.DataFrame({name: values for name, (_, values) in numbers.items()}, dtype=float)
-    content, decimal = draw.choice([write_csv] * 9 + [write_workbook])(draw, numbers, text)
+    content, decimal, encoding = draw.choice([write_csv] * 9 + [write_workbook])(draw, numbers, text)
     try:
-        found, at_once = read(content, list(numbers), text=["ward"]), True
+        found, at_once = read(content, list(numbers), text=["ward"], encoding=encoding), True
     except ValueError as e:
         if not re.search(r'column "(größe|b|c)": .* pass decimal=', str(e)):
             pytest.fail(f"seed {seed}: {e}")
-        found, at_once = read(content, list(numbers), text=["ward"], decimal=decimal), False
+        found, at_once = read(content, list(numbers), text=["ward"], encoding=encoding, decimal=decimal), False
     pd.testing.assert_frame_equal(found[list(numbers)], expected, check_exact=True, obj=f"seed {seed}")
     assert [None if pd.isna(cell) else cell for cell in found.ward] == text, f"seed {seed}"
     return at_once

@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -70,7 +72,7 @@ def check(
     not_missing: file_options.NotMissing = None,
     decimal: file_options.Decimal = None,
     separator: file_options.Separator = None,
-    encoding: file_options.Encoding = None,
+    encoding: file_options.Encodings = None,
     sheet: file_options.Sheet = None,
     header_line: file_options.HeaderLine = None,
     skip_lines: file_options.SkipLines = None,
@@ -87,18 +89,19 @@ def check(
     with _exit_on_error("fedjob data check"):
         from . import findings
 
-        options = _collect_options(ctx.params)
+        options = _collect_options(ctx.params | {"encoding": None})
+        encodings = _assign_encodings(encoding or [], files)
+        options_by_path = {path: replace(options, encoding=encodings.get(path)) for path in files}
         agreed = table_files.load_schema(schema)
         keys = _choose_keys(key, agreed, schema)
-        paths = list(dict.fromkeys(files))
-        tables = _check_files(paths, agreed, options)
+        tables = _check_files(options_by_path, agreed)
         overlaps = list(findings.find_overlaps(tables, keys))
 
     if output == "json":
         emit(json.dumps(findings.to_document(tables, overlaps)) + "\n")
     else:
         _print_findings(tables, overlaps, most_rows=None if list_all else _LISTED_ROWS)
-    if len(tables) < len(paths):  # a file could not be read
+    if len(tables) < len(options_by_path):  # a file could not be read
         raise typer.Exit(_INVALID)
     if _has_violation(tables, overlaps):
         raise typer.Exit(_VIOLATED)
@@ -192,6 +195,23 @@ def _collect_options(given: dict[str, Any]) -> Options:
     return Options.from_arguments(given | {"separator": separator})
 
 
+def _assign_encodings(given: Sequence[str], paths: Sequence[Path]) -> dict[Path, str]:
+    """Return the encoding of each file for which --encoding names one. Raises ValueError."""
+    common: dict[Path, str] = {}
+    own: dict[Path, str] = {}
+    for each in given:
+        file, _, name = each.rpartition("=")
+        if not file and common:
+            raise ValueError("--encoding is repeated without a file; write --encoding FILE=NAME for each file")
+        if not file:
+            common = dict.fromkeys(paths, name)
+        elif Path(file) in paths:
+            own[Path(file)] = name
+        else:
+            raise ValueError(f"--encoding: {file} is not among the files to check; spell its path as you do there")
+    return common | own
+
+
 def _choose_keys(given: Sequence[str] | None, schema: Schema, schema_path: Path) -> list[tuple[str, ...]]:
     """Return the columns of each key: the fields of --key, or else the schema's keys. Raises ValueError."""
     if not given:
@@ -202,26 +222,22 @@ def _choose_keys(given: Sequence[str] | None, schema: Schema, schema_path: Path)
     return [(name,) for name in given]
 
 
-def _check_files(paths: Sequence[Path], schema: Schema, options: Options) -> dict[str, Checked]:
-    """Return the checked tables by their paths, without the files that cannot be read."""
-    tables = {}
-    for path in paths:
-        checked = _check_file(path, schema, options)
-        if checked is not None:
-            tables[str(path)] = checked
-    return tables
-
-
-def _check_file(path: Path, schema: Schema, options: Options) -> Checked | None:
-    """Return a checked table, or None after reporting why it cannot be read."""
+def _check_files(options_by_path: Mapping[Path, Options], schema: Schema) -> dict[str, Checked]:
+    """Return the checked tables by their paths. Reports the files that cannot be read, and leaves them out."""
     from ...tabular.tables import validation
 
-    try:
-        with table_files.open_table(path) as file:
-            return validation.check(file, schema, options)
-    except (OSError, ValueError) as e:
-        _report(e)
-        return None
+    tables = {}
+    for path, options in options_by_path.items():
+        try:
+            with table_files.open_table(path) as file:
+                tables[str(path)] = validation.check(file, schema, options)
+        except (OSError, ValueError) as e:
+            message = _describe(e)
+            if len(options_by_path) > 1 and message.endswith("--encoding"):
+                # An encoding for all files could garble the others, and so hide the keys that they share.
+                message += " " + shlex.quote(f"{path}=NAME")
+            say_error(message)
+    return tables
 
 
 def _print_findings(tables: Mapping[str, Checked], overlaps: Sequence[Overlap], most_rows: int | None) -> None:
@@ -247,12 +263,11 @@ def _exit_on_error(command: str) -> Iterator[None]:
     except BrokenPipeError:
         raise
     except (ConfigError, OSError, ValueError) as e:
-        _report(e)
+        say_error(_describe(e))
         raise typer.Exit(_INVALID) from None
 
 
-def _report(error: Exception) -> None:
+def _describe(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename:
-        say_error(f"{error.filename}: {error.strerror}")
-    else:
-        say_error(file_options.respell_arguments(str(error)))
+        return f"{error.filename}: {error.strerror}"
+    return file_options.respell_arguments(str(error))

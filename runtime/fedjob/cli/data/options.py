@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-_PANEL = "If a file is not detected correctly"
+_PANEL = "If a file is not read correctly"
 _ARGUMENT = re.compile(
     r"\b(decimal|separator|encoding|missing|sheet|header_line|skip_lines|all_rows|max_bytes)=(True|\[[^\]]*\]|\d+|\"[.,]\")?"
 )
@@ -19,7 +19,13 @@ def _declare(metavar: str, description: str) -> object:
 
 Decimal = Annotated[str | None, _declare("MARK", "Decimal mark of ambiguous numbers: `.` or `,`.")]
 Separator = Annotated[str | None, _declare("CHARACTER", "Character between cells; `\\t` for a tab.")]
-Encoding = Annotated[str | None, _declare("NAME", "Character encoding, such as cp1250.")]
+Encoding = Annotated[str | None, _declare("NAME", "Character encoding of a CSV file, such as cp1250. Default: UTF-8.")]
+Encodings = Annotated[
+    list[str] | None,
+    _declare(
+        "[FILE=]NAME", "Character encoding of all CSV files or of one, such as cp1250. Repeatable. Default: UTF-8."
+    ),
+]
 Missing = Annotated[list[str] | None, _declare("MARKER", "Another marker for missing values. Repeatable.")]
 NotMissing = Annotated[list[str] | None, _declare("MARKER", "A default marker that is a value in text. Repeatable.")]
 Sheet = Annotated[str | None, _declare("NAME", "Sheet of a workbook.")]

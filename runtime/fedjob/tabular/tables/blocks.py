@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Sequence
-from contextlib import suppress
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv
 
-from .decoding import Text
 from .records import is_lone
 from .strings import find, get_bytes
 
@@ -28,14 +26,15 @@ class BlockParser:
 
     def __init__(
         self,
-        text: Text,
         separator: str,
         width: int,
         positions: Sequence[int],
         header: Sequence[str],
         spare: Sequence[int],
     ) -> None:
-        self._text, self._separator, self._positions, self._spare = text, separator, positions, spare
+        self._separator = separator
+        self._positions = positions
+        self._spare = spare
         self._header = {*header, ""}
         self._names = [str(position) for position in range(width)]
         included = [str(position) for position in {*positions, *spare}]
@@ -58,9 +57,9 @@ class BlockParser:
             return None
         if table.num_rows != _count_lines(content):  # a line is blank, or a cell has a line break
             return None
-        if not all(find(self._decode(table, position), [""]).all() for position in self._spare):
+        if not all(find(_get_cells(table, position), [""]).all() for position in self._spare):
             return None
-        columns = [self._decode(table, position) for position in self._positions]
+        columns = [_get_cells(table, position) for position in self._positions]
         return None if self._may_have_blank_row_or_header(columns) else columns
 
     def _has_padded_quote(self, content: bytes) -> bool:
@@ -73,7 +72,7 @@ class BlockParser:
     def _ends_with_record(self, content: bytes) -> bool:
         """Return whether the last line is a whole row, and not a note."""
         start = content.rfind(b"\n", 0, -1) + 1
-        last = self._text.decode(content[start:].rstrip(b"\r\n").rpartition(b"\r")[2])
+        last = content[start:].rstrip(b"\r\n").rpartition(b"\r")[2].decode()
         try:
             cells = next(csv.reader([last], delimiter=self._separator, strict=True))
         except csv.Error:
@@ -88,19 +87,14 @@ class BlockParser:
                 return False
         return True
 
-    def _decode(self, table: pa.Table, position: int) -> pa.Array:
-        """Return a column's cells as strings without padding."""
-        [cells] = table[str(position)].chunks  # Arrow's block size covers the whole block
-        content = get_bytes(cells)
-        if content.max(initial=0) < 128:
-            strings = cells.view(pa.string())
-            return pc.utf8_trim_whitespace(strings) if content.min(initial=127) <= ord(" ") else strings
-        if self._text.encoding == "utf-8":
-            with suppress(pa.ArrowInvalid):
-                return pc.utf8_trim_whitespace(cells.cast(pa.string()))
-        encoded = cells.dictionary_encode()
-        distinct = [self._text.decode(cell).strip() for cell in encoded.dictionary.to_pylist()]
-        return pa.array(distinct, pa.string()).take(encoded.indices)
+
+def _get_cells(table: pa.Table, position: int) -> pa.Array:
+    """Return a column's cells as strings without padding."""
+    [cells] = table[str(position)].chunks  # Arrow's block size covers the whole block
+    strings = cells.view(pa.string())  # `Text` has validated the UTF-8
+    content = get_bytes(cells)
+    may_have_padding = content.min(initial=127) <= ord(" ") or content.max(initial=0) >= 128
+    return pc.utf8_trim_whitespace(strings) if may_have_padding else strings
 
 
 def _count_lines(content: bytes) -> int:

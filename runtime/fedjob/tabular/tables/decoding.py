@@ -6,67 +6,57 @@ import codecs
 import gzip
 import zlib
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import IO, cast
+
+import pyarrow as pa
 
 from .options import Options
 
 BLOCK_BYTES = 2**19
-REPLACEMENT = "\ufffd"
 _GZIP = b"\x1f\x8b"
-_TELLING_CHARACTERS = 1000  # so many non-ASCII characters settle the encoding
-# UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
-_BYTE_ORDER_MARKS = {
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-    codecs.BOM_UTF8: "utf-8",
-}
+
+# Only for the error's line number: this handler marks undecodable bytes with a zero, which no text contains.
+_MARK_WITH_ZERO = "fedjob.mark_with_zero"
+codecs.register_error(_MARK_WITH_ZERO, lambda error: ("\0", cast("UnicodeDecodeError", error).end))
 
 
 class Text:
     """A text file that can be read repeatedly. Raises ValueError if it is too large, damaged or not text.
 
-    Its blocks stay bytes, so that only the wanted cells need decoding. encoding: that of the blocks, which is UTF-8
-    or Windows-1252; files in any other are converted to UTF-8.
-    garbled: `decode` has met bytes that do not fit, and replaced them with U+FFFD.
+    The file is in UTF-8 unless the options name another encoding. Nothing is guessed, because a wrong guess changes
+    IDs and categories without an error.
     """
 
     def __init__(self, file: IO[bytes], options: Options) -> None:
         self._options = options
+        self._encoding = options.encoding or "UTF-8"
         file.seek(0)
         compressed = file.read(len(_GZIP)) == _GZIP
         file.seek(0)
         self._file = cast("IO[bytes]", gzip.GzipFile(fileobj=file, mode="rb")) if compressed else file
-        self._file_encoding = options.encoding or self._detect_encoding()
-        self._is_converted = bool(options.encoding) or self._file_encoding not in ("utf-8", "cp1252")
-        self.encoding = "utf-8" if self._is_converted else self._file_encoding
-        self.garbled = False
 
     def read_blocks(self) -> Iterator[bytes]:
-        """Yield the text from its start, in blocks of whole lines."""
-        pieces = self._convert_to_utf8() if self._is_converted else self._read_bytes()
-        for block in _align_to_lines(pieces):
-            if b"\0" in block:
-                raise ValueError("the file is not text, as it has zero bytes; export it again, or pass its encoding=")
-            # Files that were joined have a byte order mark each. The search for one byte is far quicker.
-            has_mark = self.encoding == "utf-8" and codecs.BOM_UTF8[:1] in block
-            yield block.replace(codecs.BOM_UTF8, b"") if has_mark else block
-
-    def decode(self, content: bytes) -> str:
-        """Return a part of a block as a string."""
+        """Yield the text from its start, in blocks of whole lines. They are valid UTF-8, which Arrow parses."""
+        blocks = self._convert_to_utf8(errors="strict") if self._options.encoding else self._validate_utf8()
         try:
-            return content.decode(self.encoding)
-        except UnicodeError:
-            self.garbled = True
-            return content.decode(self.encoding, "replace")
+            for block in blocks:
+                if b"\0" in block:  # UTF-16 and binary files can be valid UTF-8
+                    raise self._explain_not_text()
+                # Files that were joined have a byte order mark each. The search for one byte is far quicker.
+                has_mark = codecs.BOM_UTF8[:1] in block
+                yield block.replace(codecs.BOM_UTF8, b"") if has_mark else block
+        except (UnicodeError, pa.ArrowInvalid):
+            raise self._explain_not_text() from None  # the cause would quote the file
 
-    def _convert_to_utf8(self) -> Iterator[bytes]:
-        try:
-            for piece in codecs.iterdecode(self._read_bytes(), self._file_encoding):
-                yield piece.encode()
-        except UnicodeError:
-            raise self._explain_not_text() from None
+    def _validate_utf8(self) -> Iterator[bytes]:
+        for block in _align_to_lines(self._read_bytes()):
+            pa.array([block], pa.binary()).cast(pa.string())  # as strict as `bytes.decode`, and three times as fast
+            yield block
+
+    def _convert_to_utf8(self, errors: str) -> Iterator[bytes]:
+        pieces = codecs.iterdecode(self._read_bytes(), self._encoding, errors)
+        return _align_to_lines(piece.encode() for piece in pieces)
 
     def _read_bytes(self) -> Iterator[bytes]:
         size = 0
@@ -79,36 +69,22 @@ class Text:
         except (gzip.BadGzipFile, EOFError, zlib.error):
             raise ValueError("the gzip file is truncated or damaged; copy it again") from None
 
-    def _detect_encoding(self) -> str:
-        start = next(self._read_bytes(), b"")[:200]
-        for mark, encoding in _BYTE_ORDER_MARKS.items():
-            if start.startswith(mark):
-                return encoding
-        even, odd = start[0::2].count(0), start[1::2].count(0)
-        if abs(even - odd) > len(start) // 8:  # UTF-16 without a mark: ASCII characters have a zero byte
-            return "utf-16-le" if odd > even else "utf-16-be"
-        if even or odd:
-            raise self._explain_not_text()
-        return "utf-8" if self._is_mostly_utf8() else "cp1252"
-
-    def _is_mostly_utf8(self) -> bool:
-        """Return whether UTF-8 explains most non-ASCII characters. A few stray bytes must not garble all others."""
-        decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
-        total = invalid = 0
-        for piece in self._read_bytes():
-            if piece.isascii() and not decoder.getstate()[0]:  # nor the rest of a character to complete
-                continue
-            text = decoder.decode(piece)
-            total += len(text) - len(text.encode("ascii", "ignore"))
-            invalid += len(text.encode("utf-8", "replace")) - len(text.encode("utf-8", "ignore"))
-            if total >= _TELLING_CHARACTERS:
-                return 2 * invalid <= total
-        unfinished = len(decoder.getstate()[0])
-        return 2 * (invalid + unfinished) <= total + unfinished
-
     def _explain_not_text(self) -> ValueError:
-        tried = self._options.encoding or "UTF-8, UTF-16 or Windows-1252"
-        return ValueError(f"the file is not text in {tried}; save it as CSV in UTF-8, or pass its encoding=")
+        return ValueError(
+            f"line {self._find_invalid_line()} is not text in {self._encoding}; save the file as CSV in UTF-8, or name "
+            "its encoding, such as cp1250 or utf-16-le, with encoding="
+        )
+
+    def _find_invalid_line(self) -> int:
+        """Return the number of the first line that is not text. It reads the file again, so valid ones pay nothing."""
+        line = 1
+        with suppress(UnicodeError):  # "utf-16" rejects a file without a byte order mark, whatever the handler
+            for block in self._convert_to_utf8(errors=_MARK_WITH_ZERO):
+                valid, zero, _ = block.partition(b"\0")
+                line += valid.count(b"\n") + valid.count(b"\r") - valid.count(b"\r\n")
+                if zero:
+                    break
+        return line
 
 
 def _align_to_lines(pieces: Iterable[bytes]) -> Iterator[bytes]:

@@ -54,7 +54,7 @@ class DelimitedFile:
         columns = {}
         for i, position in enumerate(positions):
             text = pa.chunked_array([cells[i] for _, cells in parts])
-            columns[position] = Column(text, garbled=self._text.garbled)
+            columns[position] = Column(text)
         lines = np.concatenate([lines for lines, _ in parts])
         return Cells(columns, lines, notes=tuple(line for line, _ in records.held))
 
@@ -82,7 +82,7 @@ class DelimitedFile:
     def _read_parts(self, positions: list[int], records: RecordFilter) -> Iterator[Part]:
         """Yield the records block by block: through Arrow where that is safe, and otherwise row by row."""
         spare = range(len(self.names), self._width)
-        parser = BlockParser(self._text, self._separator, self._width, positions, self._header.cells, spare)
+        parser = BlockParser(self._separator, self._width, positions, self._header.cells, spare)
         lines = dialect.Lines(self._text, self._options)
         dialect.skip_to(lines, self._header.line)
         next(dialect.parse_rows(lines, self._separator))  # the header

@@ -21,7 +21,7 @@ _LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)|[^\r\n]+")
 def detect_separator(text: Text, options: Options) -> str:
     """Return the separator that the file declares, or else the one that fits most of the first rows."""
     if declared := _DECLARATION.match(next(text.read_blocks(), b"")):
-        return text.decode(declared[1])[0]
+        return declared[1].decode()[0]
     return max(_SEPARATORS, key=lambda separator: _count_regular_rows(text, separator, options))
 
 
@@ -33,7 +33,7 @@ class Lines:
 
     def __init__(self, text: Text, options: Options) -> None:
         self._skipped = frozenset(options.skip_lines)
-        self._decode, self._blocks = text.decode, text.read_blocks()
+        self._blocks = text.read_blocks()
         self._block = next(self._blocks, b"")
         declared = _DECLARATION.match(self._block)
         self._position = declared.end() if declared else 0
@@ -47,7 +47,7 @@ class Lines:
             self._block, self._position = next(self._blocks), 0
         self._position = found.end()
         self.number += 1
-        return "\n" if self.number - 1 in self._skipped else self._decode(found[0])
+        return "\n" if self.number - 1 in self._skipped else found[0].decode()
 
     @property
     def between_blocks(self) -> bool:

@@ -45,7 +45,7 @@ def convert_fields(table: Table, schema: Schema, positions: Mapping[str, int]) -
         if field.name in found:
             continue
         usual = text_markers if field.type in TEXT_TYPES else markers.IN_NUMBERS
-        text = table.read_strings(field.name, positions[field.name], _collect_markers(table, schema, field, usual))
+        text = table.read_strings(positions[field.name], _collect_markers(table, schema, field, usual))
         if field.type == "boolean":
             found[field.name] = _convert_booleans(text, field)
         elif field.type in DATE_TYPES:

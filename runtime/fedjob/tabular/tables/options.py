@@ -1,4 +1,4 @@
-"""What the caller says about a table's file, where the reader would otherwise detect it or reject the file."""
+"""What the caller says about a table's file, where the reader would otherwise assume it, detect it or fail."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Options:
         if self.encoding:
             try:
                 "".encode(self.encoding)
-            except LookupError:
+            except (LookupError, TypeError, ValueError):
                 raise ValueError(f'encoding is {self.encoding!r}, expected a name such as "cp1250"') from None
 
     def _check_layout(self) -> None:

@@ -47,7 +47,7 @@ def convert(table: Table, columns: Sequence[str] | None, text: Sequence[str]) ->
         if name in numeric:
             found[name] = numeric[name]
         else:
-            found[name] = table.read_strings(name, position, table.collect_markers(name, text_markers)).to_pandas()
+            found[name] = table.read_strings(position, table.collect_markers(name, text_markers)).to_pandas()
     return pd.DataFrame(found, copy=False)
 
 

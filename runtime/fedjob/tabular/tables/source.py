@@ -21,12 +21,10 @@ class Column:
     text: each cell as a string without padding, and "" if it is empty.
     stored: the cells that a workbook or a Parquet file stores as numbers, with NaN for the others. They need no
     parsing, so their decimal mark is never in doubt.
-    garbled: some bytes of the file did not fit its encoding, and became U+FFFD.
     """
 
     text: pa.ChunkedArray
     stored: Floats | None = None
-    garbled: bool = False
 
 
 @dataclass(frozen=True)

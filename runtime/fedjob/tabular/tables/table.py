@@ -8,17 +8,15 @@ from typing import IO
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from . import decimal_mark, markers
 from .conversion import NumberCells, Numbers
-from .decoding import REPLACEMENT
 from .formats import open_source
 from .markers import Markers
 from .names import quoted
 from .options import Marker, Options
 from .source import Column, Floats
-from .strings import find, to_mask
+from .strings import find
 
 
 class Table:
@@ -99,12 +97,6 @@ class Table:
             )
         return cells.convert(decimal)
 
-    def read_strings(self, name: str, position: int, own: Markers) -> pa.ChunkedArray:
-        """Return a column's cells, with null for missing ones. Raises ValueError if the encoding garbles one."""
-        column = self.get_column(position)
-        if column.garbled and (garbled := to_mask(pc.match_substring(column.text, REPLACEMENT))).any():
-            raise ValueError(
-                f"{self.locate(int(garbled.argmax()), name)}: the text is neither UTF-8 nor Windows-1252; save the "
-                'file as CSV in UTF-8, or pass its encoding=, such as "cp1250"'
-            )
-        return own.hide_in_text(column.text)
+    def read_strings(self, position: int, own: Markers) -> pa.ChunkedArray:
+        """Return a column's cells, with null for missing ones."""
+        return own.hide_in_text(self.get_column(position).text)

@@ -1,4 +1,4 @@
-"""Where this site's data is, which of its rows belong to the site, and which are held out."""
+"""Where this site's data is, how it is encoded, which of its rows belong to the site, and which are held out."""
 
 import os
 from pathlib import Path
@@ -19,6 +19,14 @@ def find(name=""):
     if is_synthetic or "FEDJOB_CONFIG" not in os.environ:  # a unit test has no job file
         return None
     raise ValueError("this site has no data; set `data` for every site in job.yaml")
+
+
+def read_table(path, **options):
+    """Call `fedjob.read_table`. A site whose CSV file is not in UTF-8 sets the variable DATA_ENCODING, such as cp1250."""
+    try:
+        return fedjob.read_table(path, encoding=os.environ.get("DATA_ENCODING"), **options)
+    except ValueError as e:
+        raise ValueError(str(e).replace("with encoding=", "with DATA_ENCODING in the site's env")) from None
 
 
 def select_rows(count, labels=None, ids=None):

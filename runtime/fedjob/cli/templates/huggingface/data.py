@@ -45,7 +45,7 @@ def read(path, columns):
     if path.suffix.lower() == ".parquet":
         return parquet.read_table(path).to_pylist()
     fields = [{"name": name, "type": "string", "missingValues": []} for name in columns]  # "None" is an answer
-    return fedjob.read_table(path, schema={"fields": fields}).fillna("").to_dict("records")
+    return site_data.read_table(path, schema={"fields": fields}).fillna("").to_dict("records")
 
 
 def read_json(path):

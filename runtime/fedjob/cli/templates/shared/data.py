@@ -82,7 +82,7 @@ def load():
 def read(path):
     """Return the inputs, classes and IDs of this site's rows."""
     try:
-        table = fedjob.read_table(path, schema=SCHEMA)
+        table = site_data.read_table(path, schema=SCHEMA)
     except ValueError as e:
         if SCHEMA_FILE.exists():
             raise

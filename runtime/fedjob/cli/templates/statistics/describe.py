@@ -8,7 +8,7 @@ import fedjob
 
 def read(path):
     """Read your own data: here a table with a column for each feature. Add `schema=` to check units and codes."""
-    table = fedjob.read_table(path)
+    table = site_data.read_table(path)
     return table.iloc[site_data.select_rows(len(table))]
 
 
