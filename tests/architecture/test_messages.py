@@ -24,6 +24,7 @@ PATH = "takes a temporary or repeated path out of an error"
 SEARCHES = {
     OPERATOR + "controllers/audit/sightings.py": REPETITION,
     OPERATOR + "resources/diagnosis.py": FOREIGN,
+    OPERATOR + "resources/image_rejection.py": "a training image reports its problem only in a termination message",
     RUNTIME + "base/text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
     OPERATOR + "hub_api/server.py": FOREIGN,

@@ -22,7 +22,6 @@ from fedjob.telemetry.site_record import of_message
 from fedjob.transport.objects.tensor_file import file_digest
 from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.transport.wire.status import Gone
-from harness import releases
 
 pytestmark = pytest.mark.integration
 MIB = 1 << 20
@@ -241,21 +240,6 @@ def test_an_author_can_forbid_the_final_model(host, keeping):
     assert server.wait() == 0
     assert [path.name for path in keeping.iterdir()] == ["record.json"]
     assert (record(keeping)["reason"], record(keeping)["rounds"]) == ("Forbidden", 1)
-
-
-@pytest.mark.nightly
-def test_an_earlier_server_or_client_completes_the_job_without_a_delivery(host, keeping, tmp_path):
-    earlier = {"PYTHONPATH": str(releases.unpack("20a10a60", tmp_path / "old") / "runtime")}
-    server = host(["a"], environment=earlier, workflow={"rounds": 1})
-    with joined(server) as client:
-        train(client)
-    assert (server.wait(), record(keeping)["reason"], record(keeping)["rounds"]) == (0, "ServerTooOld", 1)
-
-    server = host(["a"], folder="newer", script=SCRIPT, workflow={"rounds": 1})
-    site = server.run.processes["a"]
-    environment = {**site.environment, **earlier, "FEDJOB_MODEL_FOLDER": str(keeping)}
-    subprocess.run(site.command, cwd=site.directory, env=environment, check=True, timeout=120)
-    assert (server.wait(), server.status["warnings"]) == (0, [])
 
 
 @pytest.mark.nightly

@@ -92,11 +92,13 @@ def start(command, folder, **variables):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("image", "expected"), [("current", "1"), ("earlier", ""), ("without-python", "")])
+@pytest.mark.parametrize(("image", "expected"), [("current", "1"), ("without-fedjob", ""), ("without-python", "")])
 def test_a_command_runs_with_its_arguments_and_signals_in_any_image(tmp_path, image, expected):
     script = 'echo "$OMP_NUM_THREADS|$1|$#"; kill -PIPE $$'
-    write(tmp_path, {"earlier/fedjob.py": "", "shutil.py": "raise SystemExit('shadowed')", "run.sh": script})
-    variables = {"earlier": {"PYTHONPATH": "earlier"}, "without-python": {"PATH": os.devnull}}.get(image, {})
+    write(
+        tmp_path, {"bare/fedjob.py": "raise ImportError", "shutil.py": "raise SystemExit('shadowed')", "run.sh": script}
+    )
+    variables = {"without-fedjob": {"PYTHONPATH": "bare"}, "without-python": {"PATH": os.devnull}}.get(image, {})
     done = start(["/bin/sh", "run.sh", "a b", ""], tmp_path, **variables)
     assert (done.stdout, done.stderr, done.returncode) == (f"{expected}|a b|2\n", "", -13)
 

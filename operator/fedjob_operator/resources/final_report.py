@@ -47,7 +47,7 @@ class FinalReport:
 
 
 def read(message: str) -> FinalReport | None:
-    """Parse a termination message. None if it has no figures, as from earlier servers, or invalid ones."""
+    """Parse a termination message. None if it has no figures, or invalid ones."""
     try:
         said = json.loads(message)
         progress = Progress.model_validate(said["progress"])

@@ -25,6 +25,7 @@ from ..names import (
     COMPLETE_ANNOTATION,
     FEDERATED_JOB,
     HASH_ANNOTATION,
+    INITIAL_MODEL,
     OUTPUTS_ANNOTATION,
     REMOTE_LABEL,
     RESTRICTIONS_ANNOTATION,
@@ -33,7 +34,7 @@ from ..names import (
     SITE_LABEL,
     TRACKER,
 )
-from . import containers, diagnosis, final_report
+from . import containers, diagnosis, final_report, image_rejection
 from .claim import Claim
 from .initial_model import awaited_job, read_initial_model
 from .standing import Standing
@@ -103,6 +104,7 @@ class Pod:
     record: a client's, in that message. address: its own IP address, "" without one.
     activity: what a running pod waits for or does, if its launcher says so.
     output: the whole termination message after a failure. notice: the part of `words` that no container wrote.
+    image_problem: why the fedjob in the training image cannot run the job, in words that the hub may read; else "".
     """
 
     name: str
@@ -138,6 +140,7 @@ class Pod:
     notice: str = ""
     is_fetching_base: bool = False
     base_failure: BaseFailure | None = None
+    image_problem: str = ""
 
     @property
     def live(self) -> bool:
@@ -618,7 +621,17 @@ def _add_process_end(pod: Pod, inside: containers.Containers) -> Pod:
         report=final_report.read(end["message"]) if verdict else None,
         audit_head=chain.last_head(message),
         record=site_record.of_message(message),
+        image_problem=_read_image_problem(inside),
     )
+
+
+def _read_image_problem(inside: containers.Containers) -> str:
+    """Return why the training image has failed, which runs a site's script or creates a server's initial model."""
+    failed = inside.failed_init or inside.own
+    end = containers.ended(failed)
+    if failed.get("name") not in (CLIENT, INITIAL_MODEL) or not end.get("exitCode"):
+        return ""
+    return image_rejection.explain(str(end.get("message") or ""))
 
 
 def _add_interruption(pod: Pod, raw: Raw, conditions: Mapping[str, Raw], inside: containers.Containers) -> Pod:

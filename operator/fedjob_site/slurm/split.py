@@ -9,17 +9,14 @@ from typing import Final
 
 from fedjob.api.config import DATA_VARIABLE, GPU_VARIABLE, MALLOC_ENVIRONMENT, OUTPUT_VARIABLE, OWN_PREFIX, script_work
 from fedjob.api.config import is_for_task as is_variable_for_task
-from fedjob.api.endings import TOO_OLD_FOR_SLURM
 from fedjob_operator import names
+from fedjob_operator.controllers.common.manifests.wrapper import check_release
 
 from ..launcher.pod_spec import Mount, PodSpec, Resources, Variable
 
 _PYTHON: Final = re.compile(r"(.*/)?python[0-9.]*")
-_RESIDENT: Final = f"""import runpy, sys
-try:
-    import fedjob.per_task
-except ImportError:
-    sys.exit("{TOO_OLD_FOR_SLURM}")
+_RESIDENT: Final = f"""{check_release()}
+import runpy
 runpy.run_module("fedjob.per_task", run_name="__main__")"""
 _RESIDENT_VARIABLES: Final = {
     **MALLOC_ENVIRONMENT,

@@ -30,14 +30,13 @@ _UNCAUGHT = 1  # the exit code after any uncaught exception in Python
 
 BATCH_TIMEOUT = "the batch job has reached the site's time limit for a task (slurm.timeLimitMinutes)"
 BATCH_OUT_OF_MEMORY = "the batch job has run out of memory; raise trainer.resources.requests.memory"
-TOO_OLD_FOR_SLURM = "this site uses Slurm, which needs a newer fedjob in the job's image"
 FAILED_AFTER_RESULT = (
     "the script failed after sending its result, which therefore does not count (see its log); it starts "
     "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
 )
 _NO_PROGRAM = "the image cannot start the job's program; check spec.trainer.command"
 _KNOWN_CAUSES = {  # by a phrase of fedjob, Python, PyTorch or a container runtime
-    **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, TOO_OLD_FOR_SLURM, FAILED_AFTER_RESULT)},
+    **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, FAILED_AFTER_RESULT)},
     "; check spec.trainer.command": _NO_PROGRAM,
     "receive(into=…): the received model": "receive(into=…): the received model does not fit the script's model",
     "Error(s) in loading state_dict": "a state_dict does not fit the script's model",

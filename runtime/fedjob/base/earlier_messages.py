@@ -8,7 +8,7 @@ changes, whatever the present messages say.
 from __future__ import annotations
 
 import re
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from .failure import RAN_SECONDS, Failure, Values, is_reason
 
@@ -79,25 +79,6 @@ def read_deciding_rule(reason: str, message: str) -> dict[str, Any]:
 
 
 # ---------------------------------------------------------------------------------------------------- installations
-
-
-class Rejection(NamedTuple):
-    """An image's refusal of its configuration.
-
-    is_invalid: the image only calls the configuration invalid. fields: those that it does not know, if it names them.
-    """
-
-    is_invalid: bool
-    fields: tuple[str, ...]
-
-
-def read_rejection(error: str, file: str) -> Rejection | None:
-    """Return how an earlier image has rejected the configuration in `file`; None if its error is another one."""
-    heading = f"ConfigError: {file}: "
-    if heading not in error:
-        return None
-    named = error.partition("does not support ")[2]
-    return Rejection(f"{heading}invalid configuration" in error, tuple(named.split(", ")) if named else ())
 
 
 def forbids_other_sites(refusal: str) -> bool:

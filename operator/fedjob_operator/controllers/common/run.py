@@ -114,6 +114,11 @@ def previous_run_alive(pods: Sequence[Pod]) -> State | None:
     return State(FALSE, reason, f"waiting for pod {pod.name}{where} to terminate{known}")
 
 
+def find_image_problem(pods: Sequence[Pod]) -> str:
+    """Return why the training image cannot run the job, which no restart would change; else ""."""
+    return next((pod.image_problem for pod in pods if pod.image_problem), "")
+
+
 def run_failure(
     job: BatchJob,
     pods: Sequence[Pod],

@@ -23,12 +23,6 @@ def find(context: Context, views: Sequence[SiteView], *, has_ended: bool = False
     return participation.absences(views, over_sampled=context.spec.workflow.close == "Quorum")
 
 
-def find_known_to_server(context: Context) -> dict[str, Raw]:
-    """Return the status entries of the sites that have been absent for several reports of the server, by name."""
-    entries = context.known_sites.items()
-    return {name: entry for name, entry in entries if _seconds_absent(context, entry) >= REPORT_TIMEOUT_SECONDS}
-
-
 def seconds_for_server_to_react(context: Context, ready: State, views: Sequence[SiteView]) -> float | None:
     """Return the seconds that a running server has left to react to departed sites, None if it has none.
 

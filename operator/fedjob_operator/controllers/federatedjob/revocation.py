@@ -17,10 +17,6 @@ _MESSAGES: Final = {
     "PolicyDeleted": "the site's SitePolicy was deleted",
 }
 REASONS: Final = frozenset(_MESSAGES)
-IGNORED: Final = (
-    "the job's server still reports the site as connected, so its image is too old to refuse it; "
-    "suspend or delete the job"
-)
 
 
 def of_site(name: str, seen: Observed, before: Raw) -> tuple[str, str] | None:

@@ -15,17 +15,21 @@ from datetime import datetime
 from fedjob.api import JobSpec
 from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
-from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.api.v1alpha1.reasons import FAILURES, SUCCESSES
-from fedjob.base.earlier_messages import read_rejection
 
-from ... import names
 from ...resources.observed import BatchJob, Observed, Pod
 from ..common.conditions import FALSE, TRUE, State, present
-from ..common.run import Limits, between_runs, pause_seconds, previous_run_alive, run_condition, run_failure
+from ..common.run import (
+    Limits,
+    between_runs,
+    find_image_problem,
+    pause_seconds,
+    previous_run_alive,
+    run_condition,
+    run_failure,
+)
 
 _FAILED, _UNUSABLE = 1, 2  # exit codes of the server process
-_CONFIG = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
 _NO_BUDGET = Budget(allowed=0, refill_rounds=1)
 _NO_POD = State(FALSE, "NotStarted")
 NO_SERVER = State(FALSE, "NoSiteYet", "the server starts once enough sites can take part")
@@ -68,9 +72,11 @@ def step(server: Server, seen: Observed, spec: JobSpec, completed_rounds: int, n
         return ServerStep(server, between_runs(stands, said), start=job is None and stands is None, again=5.0)
     if job.finished == "":
         return ServerStep(server, run_condition(job, pods, State(TRUE, "Ready"), said))
+    if why := find_image_problem(pods):
+        return ServerStep(server, State(FALSE, "Finished"), verdict=JobResult("Failed", "ServerFailed", why))
     verdict = _verdict(job, _last(pods))
     if verdict is not None:
-        return ServerStep(server, State(FALSE, "Finished"), verdict=_blame_old_image(verdict, seen, spec))
+        return ServerStep(server, State(FALSE, "Finished"), verdict=verdict)
     return _after_death(server, job, seen, spec, completed_rounds, now)
 
 
@@ -134,20 +140,6 @@ def _verdict(job: BatchJob, pod: Pod | None) -> JobResult | None:
     if code == _UNUSABLE:
         return JobResult("Failed", "ServerFailed", message or "the server rejected its configuration")
     return None
-
-
-def _blame_old_image(verdict: JobResult, seen: Observed, spec: JobSpec) -> JobResult:
-    """Return the verdict with a message that names the remedy, if an earlier image has rejected its configuration."""
-    rejection = read_rejection(verdict.message, _CONFIG)
-    if rejection is None or not rejection.is_invalid:
-        return verdict
-    todo = "set serverImage of the hub's chart to the operator's version"
-    if asked := protections_of(spec.privacy):
-        return replace(verdict, message=f"the server's image is too old for {asked}; {todo}, and create the job again")
-    if "continuedAfter" in seen.job["status"]["server"]:
-        why = "the server's image is too old to continue a job after a failure or with other sites"
-        return replace(verdict, message=f"{why}; {todo}, and resume the job")
-    return verdict
 
 
 def _last(pods: Sequence[Pod]) -> Pod | None:

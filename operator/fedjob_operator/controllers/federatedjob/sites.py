@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
@@ -185,19 +185,6 @@ def unjudged(views: Sequence[SiteView], changing: Container[str]) -> tuple[SiteV
     return tuple(
         replace(view, state="Assigned", reason="", message="", out=False)
         if view.state == "Refused" and view.name in changing
-        else view
-        for view in views
-    )
-
-
-def unenforced(views: Sequence[SiteView], overdue: Mapping[str, Raw]) -> tuple[SiteView, ...]:
-    """Add to the views of revoked sites that the server ignores the revocation, as those of earlier releases do.
-
-    overdue: status entries of the sites of whose absence the server must have learned by now.
-    """
-    return tuple(
-        replace(view, message=f"{view.message}; {revocation.IGNORED}")
-        if view.revoked and overdue.get(view.name, {}).get("training") in _CONNECTED
         else view
         for view in views
     )

@@ -13,10 +13,7 @@ from typing import Final
 
 from fedjob import errors
 from fedjob.api import PolicySpec, SiteJobSpec, endings
-from fedjob.api.config import SiteConfig, restrictions
-from fedjob.api.v1alpha1.privacy import protections_of
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
-from fedjob.base.earlier_messages import Rejection, read_rejection
 from fedjob.base.environment import CODE_COPY
 from fedjob.base.text import script_error
 
@@ -24,17 +21,6 @@ from ... import names
 from ...resources import diagnosis
 from ...resources.observed import ObservedSite, Pod
 
-_CONFIG: Final = f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}"
-_SETTINGS: Final = {  # by the field of the configuration that earlier releases reject
-    "withhold_words": "lastWords other than Full",
-    "withhold_metrics": "metrics: Withhold",
-    "min_sites": "minSites",
-    "forbid_deltas": "losslessDeltas: Forbid",
-    "require_audit": "audit.claim",
-    "require_encryption": "peerEncryption: Required",
-    "peer_keys": "peers.keys",
-}
-_INTERNAL: Final = frozenset({*_SETTINGS, "masking", "noise"})  # users know these by other names
 _OWN_ERRORS: Final = frozenset(vars(errors))
 # Container runtimes and storage drivers can quote the names of data files, and the values of variables.
 _NODE_PROBLEMS: Final = {
@@ -69,7 +55,7 @@ def _describe(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> st
     if pod.problem:
         return pod.words
     has_failed = pod.exit_code and not endings.Exit(pod.exit_code).is_signal
-    cause = _describe_failure(pod, spec, policy, level) if has_failed else ""
+    cause = _describe_failure(pod, spec, level) if has_failed else ""
     return "; ".join(filter(None, (pod.notice, cause)))
 
 
@@ -91,10 +77,8 @@ def _name_node_problem(pod: Pod) -> str:
     return next(faults, "") or pod.notice or _NODE_PROBLEMS[pod.problem]
 
 
-def _describe_failure(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> str:
+def _describe_failure(pod: Pod, spec: SiteJobSpec, level: str) -> str:
     """Return why a script has exited, as far as the level of lastWords allows."""
-    if (rejection := read_rejection(pod.words, _CONFIG)) is not None:
-        return _explain_old_image(rejection, spec, policy)
     if level == "ExitCode":
         return ""
     error = script_error.read_record(pod.output)
@@ -115,18 +99,3 @@ def _list_approved_files(trainer: AssignedTrainer) -> dict[str, str]:
     paths = {normpath(name if name.startswith("/") else f"/app/{name}"): name for name in scripts}
     paths |= {f"{names.CODE_FOLDER}/{name}": name for name in trainer.files}
     return paths | {f"{CODE_COPY}{path}": name for path, name in paths.items()}
-
-
-def _explain_old_image(rejection: Rejection, spec: SiteJobSpec, policy: PolicySpec) -> str:
-    """Return the message for an image that rejects its configuration, with the restrictions that are in force."""
-    given = restrictions(spec.workflow, spec.privacy, policy)
-    changed = {field for field, value in given.items() if value != SiteConfig.model_fields[field].default}
-    named = ", ".join(setting for field, setting in _SETTINGS.items() if field in changed)
-    named = protections_of(spec.privacy) or named
-    rejected = [field for field in SiteConfig.model_fields if field in rejection.fields]
-    if rejected and _INTERNAL.isdisjoint(rejected):
-        named = ", ".join(rejected)
-    return (
-        "the image's fedjob rejects its configuration: it is too old for a setting of the job or of the site's policy"
-        f"{f' ({named})' if named else ''}; use an image with the fedjob of the site's operator"
-    )

@@ -26,6 +26,7 @@ from ..common.run import (
     Limits,
     RunFailure,
     between_runs,
+    find_image_problem,
     pause_seconds,
     previous_run_alive,
     run_condition,
@@ -113,6 +114,8 @@ def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -
     if job.finished == "Complete":
         return SiteStep(script, _NO_MORE_RUNS, State(TRUE, "Succeeded"))
 
+    if why := find_image_problem(_select_pods(seen, script.run)):
+        return SiteStep(replace(script, last=why), _NO_MORE_RUNS, State(TRUE, "ImageUnsupported", why))
     if why := _find_base_failure(script, seen, base_orders.UNAVAILABLE):
         return SiteStep(replace(script, last=why), _NO_MORE_RUNS, State(TRUE, "BaseUnavailable", why))
     if why := _find_base_failure(script, seen, base_orders.NO_ROOM):

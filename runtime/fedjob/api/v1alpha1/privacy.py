@@ -151,12 +151,6 @@ def has_keys(workflow: Workflow, privacy: Privacy) -> bool:
     return workflow.traits.sites_exchange_messages or privacy.masks
 
 
-def protections_of(privacy: Privacy) -> str:
-    """Return the fields that turn on a job's masks and noise, for a message; "" without either."""
-    asked = {"secureAggregation: Masks": privacy.masks, "differential": privacy.differential}
-    return " and ".join(f"spec.privacy.{setting}" for setting, value in asked.items() if value)
-
-
 def needs_metrics(workflow: Workflow) -> str:
     """Return why a workflow cannot run at a site that withholds its metrics, with the field; "" if it can."""
     if workflow.traits.needs_metrics:

@@ -674,6 +674,10 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The script failed and has no restarts left.",
                 _SEE_THE_LOG,
             ),
+            "ImageUnsupported": Reason(
+                "The fedjob in the training image is too old for the site, or lacks a setting that the job needs.",
+                "Set spec.trainer.image to an image with a current fedjob, then `fedjob submit job.yaml --resume`.",
+            ),
             "BaseUnavailable": Reason(
                 "The script has not started, because the site cannot provide the job's base model.",
                 "Correct what the message names, then resume the job.",

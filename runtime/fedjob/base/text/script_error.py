@@ -1,8 +1,7 @@
 """The exception that ended a script, in parts, so that a site can release some of them.  PURE
 
-The client writes it to the container's termination message. Without that record, as before `import fedjob` or in an
-image of an earlier release, the message is the end of the log. Anything can be there, so a traceback yields only names
-that are known in advance.
+The client writes it to the container's termination message. Without that record, as before `import fedjob`, the message
+is the end of the log. Anything can be there, so a traceback yields only names that are known in advance.
 """
 
 from __future__ import annotations

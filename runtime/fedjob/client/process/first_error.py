@@ -106,7 +106,7 @@ def _watch_exit() -> None:
 
 
 def _encode(error: ScriptError) -> bytes:
-    """Return the record, and a plain line for local runs and for operators of earlier releases."""
+    """Return the record, and a plain line for those who read the last error of a log."""
     return f"{error.encode()}{replace(error, place='')}\n".encode()
 
 

@@ -151,8 +151,6 @@ def _failure(model: Payload, pod: str, end: ExecFailed) -> ClusterError:
         return Damaged(f"{what}: {end.words}; check the storage of the server's volume")
     if end.exit_code == EXIT_NO_SPACE:
         return ClusterError(f"{what}: {end.words}; raise spec.server.storage.size, and run the command again")
-    if "No module named" in end.words:
-        return ClusterError(f"{what}: the server's image is too old; set serverImage of the hub's chart to its version")
     return ClusterError(f"{what} in pod {pod}: exit code {end.exit_code}: {end.words}")
 
 

@@ -238,20 +238,6 @@ def test_other_sites_mean_new_approvals_a_new_default_quorum_and_the_hubs_server
     assert server_config(world)["job"]["spec"]["workflow"]["quorum"] == 3
 
 
-def test_a_server_that_cannot_continue_a_job_is_named(world: Any) -> None:
-    key = training(world)
-    end_server(world, 1, "QuorumNotMet")
-    world.edit(key, resumeAfterAttempt=1)
-    wait(world, 1)
-    world.start_pods()
-    [pod] = [pod for pod in world.pods(SERVER) if pod["status"]["phase"] == "Running"]
-    world.end_pod(
-        pod, 2, f"ConfigError: {names.CONFIG_FOLDER}/{names.CONFIG_FILE}: invalid configuration: continued_after"
-    )
-    wait(world, 0)
-    assert "the server's image is too old to continue a job" in message(world, key, "Failed")
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("how", ["cleaned", "removed"])
 def test_a_denial_holds_when_the_job_returns_to_the_site(world: Any, how: str) -> None:

@@ -109,13 +109,3 @@ def test_a_finished_job_keeps_its_status(world, place, reason, clean):
     world.settle()
     assert world.status(key) == before
     assert all(world.finished(job) for job in world.jobs(CLIENT))
-
-
-def test_the_status_says_when_a_server_ignores_the_revocation(world):
-    key = training(world)
-    revoke(world, "local")
-    assert "too old" not in entry(world, key)["message"]
-    world.now += timedelta(seconds=21)
-    world.report(key)
-    world.settle()
-    assert "its image is too old to refuse it; suspend or delete the job" in entry(world, key)["message"]

@@ -269,7 +269,7 @@ def test_a_sidecar_that_cannot_start_is_dropped_and_costs_no_restart(world):
     assert (world.status(key)["state"], world.status(key)["server"]["restarts"]) == ("Training", 0)
 
 
-def test_in_the_image_of_an_earlier_release_the_sidecar_waits_instead_of_crashing(world, tmp_path):
+def test_a_sidecar_that_cannot_start_waits_instead_of_crashing(world, tmp_path):
     world.up(world.submit(tracking=MLFLOW))
     _, *arguments = pod_spec(world)["initContainers"][-1]["command"]
     (tmp_path / "fedjob.py").touch()

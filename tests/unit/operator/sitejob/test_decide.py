@@ -593,34 +593,3 @@ def test_pod_settings_of_the_policy_are_applied() -> None:
     assert "monitoring" in str(network["spec"]["ingress"])
     bare = look(site_job(told()))
     assert not any(word in str(bare.create) for word in ("gvisor", "company", names.METRICS_LABEL))
-
-
-@pytest.mark.security
-@pytest.mark.parametrize(
-    "said",
-    [
-        "invalid configuration: 1 validation error for SiteConfig",  # fedjob 0.2
-        "this image has fedjob 0.1.0 and cannot read withhold_words",
-    ],
-)
-@pytest.mark.parametrize("exchange", [{"lastWords": "ExitCode"}, {"metrics": "Withhold"}], ids=str)
-def test_an_image_that_is_too_old_for_the_policy_is_named_without_its_words(said: str, exchange: Any) -> None:
-    policy = {"spec": {**POLICY["spec"], "limits": {"exchange": exchange}}}
-    dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
-    plan = look(site_job(told()), FAILED, dead, policy=policy)
-    assert plan.status is not None
-    further = ", metrics: Withhold" if "metrics" in exchange else ""
-    assert f"of the site's policy (lastWords other than Full{further});" in plan.status["lastTermination"]
-    assert said not in str(plan.status)
-
-
-@pytest.mark.parametrize(
-    ("fields", "shown"),
-    [("min_sites", False), ("masking, noise", False), ("int8_diff, require_encryption", False), ("buffers", True)],
-)
-def test_an_old_images_error_is_shown_unless_it_has_internal_names(fields, shown):
-    said = f"fedjob 0.2.0 in this image does not support {fields}, written by fedjob 0.3.0"
-    dead = pod(exit_code=1, words=f"fedjob.errors.ConfigError: /etc/fedjob/config.json: {said}")
-    message = look(site_job(told()), FAILED, dead).status["lastTermination"]
-    assert "too old for a setting" in message
-    assert (fields in message) == shown

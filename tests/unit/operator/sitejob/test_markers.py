@@ -136,16 +136,3 @@ def test_the_text_of_an_exception_reaches_the_hub_only_with_full(world: Any, tol
         world.next_run(timedelta(minutes=10))
         found |= at_the_hub(world)
     assert found == ({"mkrule", "mkwords"} if told == "Full" else {"mkrule"})
-
-
-def test_a_server_or_script_that_is_too_old_for_masks_is_told_the_setting(world: Any) -> None:
-    words = "ConfigError: /etc/fedjob/config.json: invalid configuration: 5 validation errors"
-    world.add_site("c")
-    key = world.submit(privacy={"secureAggregation": "Masks"}, sites=[{"name": name} for name in "abc"])
-    world.up(key)
-    world.end_pod(world.script("a"), 1, words)
-    world.settle()
-    assert "policy (spec.privacy.secureAggregation: Masks); use an image" in json.dumps(world.status(key))
-    world.end_pod(world.pods(names.SERVER)[0], 2, words)
-    world.settle()
-    assert "server's image is too old for spec.privacy.secureAggregation: Masks" in json.dumps(world.status(key))

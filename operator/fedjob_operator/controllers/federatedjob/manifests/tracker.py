@@ -21,7 +21,7 @@ from ...common.manifests.pod import base_variables, container, empty_folder, env
 _MOUNTS: Final = "/var/run/fedjob/tracking"
 _REPORT, _SCRATCH = "tracker-report", "tracker-scratch"  # volumes; libraries may write credentials to the latter
 _REPORT_FILE: Final = f"{_MOUNTS}/report/condition.json"
-# Also in an image of an earlier release, which lacks the module.
+# Whatever fails, the process stays, as a sidecar that crashes would hold up the server.
 _MAIN: Final = """import signal, sys, traceback
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 try:

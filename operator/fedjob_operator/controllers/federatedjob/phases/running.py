@@ -42,7 +42,7 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     refusal = acceptance.check_server(context, memory)
     if refusal is not None and step.verdict is None:
         return context.report(memory, refusal)
-    views = _view_sites(context, step.ready)
+    views = sites.views(context.spec, context.seen, context.completed_rounds)
     memory = _record_start(context, memory)
     wait = waiting.decide(context, memory, views)
     memory = persisted.waits(memory, context.now, held=wait.pauses_deadlines)
@@ -70,14 +70,6 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
         delete=obsolete_jobs + assignments.delete_unwanted(context.seen, site_jobs),
         again=soonest(wait.again, _schedule_next_reconcile(context, memory, server, certificate, views)),
     )
-
-
-def _view_sites(context: Context, ready: State) -> tuple[SiteView, ...]:
-    """Return the job's sites, with a note on each revoked one that a ready server still works with."""
-    views = sites.views(context.spec, context.seen, context.completed_rounds)
-    if ready.status != TRUE:
-        return views
-    return sites.unenforced(views, absences.find_known_to_server(context))
 
 
 def _record_start(context: Context, memory: PersistedState) -> PersistedState:

@@ -8,19 +8,13 @@ from typing import Any
 from fedjob.api.config import SCRIPT_LOG_PERMIT, SCRIPT_LOG_VARIABLE, ScriptLogSettings
 
 from ...common.manifests.pod import environment
-from ...common.manifests.wrapper import run_python
+from ...common.manifests.wrapper import call_main, run_python
 
 PERMIT = {SCRIPT_LOG_PERMIT: "Send"}
 """Data of the ConfigMap."""
-# The job's files must not shadow the relay's modules. An image with an earlier fedjob runs the script by itself.
-_RELAY = f"""import os, sys
-sys.path[:] = filter(None, sys.path)
-try:
-    from fedjob.client.script_log.relay import main
-except ImportError:
-    del os.environ["{SCRIPT_LOG_VARIABLE}"]
-    os.execvp(sys.argv[1], sys.argv[1:])
-main(sys.argv[1:])"""
+_RUN_BY_ITSELF = f"""del os.environ["{SCRIPT_LOG_VARIABLE}"]
+os.execvp(sys.argv[1], sys.argv[1:])"""
+_RELAY = call_main("fedjob.client.script_log.relay", without_fedjob=_RUN_BY_ITSELF)
 
 
 def added_to(pod: Mapping[str, Any], nodes: int) -> dict[str, Any]:
