@@ -2827,8 +2827,7 @@ spec:
                     type: string
                     maxLength: 512
                   image:
-                    description: 'Container image of the server: the hub''s server image when the job started, or when it was continued after
-                      a failure or with other sites.'
+                    description: 'Container image of the server: the hub''s server image when the job started or was last resumed.'
                     type: string
                     maxLength: 512
                   externalEndpoint:

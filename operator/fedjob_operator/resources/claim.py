@@ -20,7 +20,7 @@ class Claim:
 
     leaving: it is deleted as soon as no pod refers to it. lost: its PersistentVolume no longer exists.
     job, job_uid: from its labels. owner: UID of its first owner, "" without one. created: a timestamp.
-    record: see `volume_record`. restoring: its files have not all arrived.
+    record: see `volume_record`. restoring: its files have not all arrived. image: of the pods that read it.
     """
 
     name: str
@@ -35,6 +35,7 @@ class Claim:
     storage_class: str = ""
     record: str = ""
     restoring: bool = False
+    image: str = ""
 
     @property
     def mountable(self) -> bool:
@@ -65,4 +66,5 @@ def read_claim(raw: Mapping[str, Any]) -> Claim:
         storage_class=spec.get("storageClassName") or "",
         record=annotations.get(RECORD_ANNOTATION, ""),
         restoring=RESTORING_ANNOTATION in annotations,
+        image=annotations.get(names.IMAGE_ANNOTATION, ""),
     )

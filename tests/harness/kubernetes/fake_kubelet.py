@@ -33,14 +33,12 @@ class KubeletPort:
     """A node's port. logs: (pod, container) → time and text of each line. folders: container's → this machine's.
 
     cut_after: bytes after which the output of the next commands breaks off, one entry per command.
-    working_folder: of commands; Python finds its packages first, like those of another image.
     """
 
     folders: dict[str, Path] = field(default_factory=dict)
     logs: dict[tuple[str, str], list[tuple[str, str]]] = field(default_factory=dict)
     running: set[tuple[str, str]] = field(default_factory=set)
     cut_after: list[int] = field(default_factory=list)
-    working_folder: Path | None = None
     commands: list[list[str]] = field(default_factory=list)
     asked: list[str] = field(default_factory=list)  # pods whose logs were requested
     port: int = 0
@@ -109,9 +107,7 @@ class KubeletPort:
         command = [self._here(word) for word in request.query.getall("command")]
         self.commands.append(command)
         cut = self.cut_after.pop(0) if self.cut_after else None
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, cwd=self.working_folder
-        )
+        process = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, stderr=PIPE)
         self._feeding = asyncio.create_task(_feed(stream, process)) if "input" in request.query else None
         assert process.stdout is not None
         assert process.stderr is not None

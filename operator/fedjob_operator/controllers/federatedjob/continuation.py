@@ -55,7 +55,7 @@ def noted(memory: PersistedState, spec: JobSpec, known: Mapping[str, Raw], serve
     """Record a change of a stopped job's sites, and the quorum and image of any continuation.
 
     known: status.sites by name.
-    server_image: the hub's. Servers of earlier releases would replay the open round with results of other sites.
+    server_image: the hub's. The status of a job that has adopted a volume names none.
     """
     before = {name for name, entry in known.items() if entry.get("state", REMOVED) != REMOVED}
     stopped = memory.started_at is not None and (memory.suspended_since or memory.ended_at) is not None

@@ -52,13 +52,16 @@ def added_to(plan: Plan, context: Context, memory: PersistedState) -> Plan:
     # Without a record, only the server can tell whether the spec belongs to the volume.
     is_unverified = is_adopted and not claim.record and not context.completed_rounds
     record = "" if is_unverified else _describe(context)
-    if record == claim.record and (claim.owner or not is_adopted):
+    # Commands read the volume in the hub's current image, as they may not support the one that has written it.
+    image = context.settings.server_image
+    is_current = record == claim.record and image == claim.image
+    if is_current and (claim.owner or not is_adopted):
         return plan
     metadata = {
         "name": claim.name,
         "namespace": context.namespace,
         "uid": claim.uid,  # a precondition, so that no write creates a claim
-        "annotations": {RECORD_ANNOTATION: record},
+        "annotations": {RECORD_ANNOTATION: record, names.IMAGE_ANNOTATION: image},
         "ownerReferences": [owner_reference(context.make_manifest_input(memory).owner)],
     }
     kind = names.VOLUME_CLAIM

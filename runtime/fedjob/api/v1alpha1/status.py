@@ -293,8 +293,7 @@ class ServerState(Part):
         default=None,
         max_length=512,
         title="text",
-        description="Container image of the server: the hub's server image when the job started, or when it was "
-        "continued after a failure or with other sites.",
+        description="Container image of the server: the hub's server image when the job started or was last resumed.",
     )
     external_endpoint: str | None = Field(
         default=None,

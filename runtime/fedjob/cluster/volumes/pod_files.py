@@ -7,7 +7,6 @@ The data travels like the output of `kubectl exec`: over TLS, and without an ope
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Self
@@ -39,7 +38,6 @@ _COMMAND_TRIES = 5
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
 _FIELDS = refusal.Fields("", {"image": "--image"})
 _READ = ("python", "-m", "fedjob.cli.cluster.read_file")
-_READ_IN_0_1 = ("python", "-m", "fedjob.reader")  # a volume keeps the image of the version that has written it
 
 
 class NoSuchFile(ClusterError):  # noqa: N818 - a state
@@ -63,12 +61,11 @@ class Volume:
     source: Mapping[str, Any] | None = None
     _reader: str = field(default="", init=False)
     _shared: bool = field(default=False, init=False)  # the reader belongs to another command
-    _program: tuple[str, ...] = field(default=_READ, init=False)
 
     async def read(self, name: str, offset: int = 0) -> AsyncGenerator[bytes]:
         """Yield a file's size in 8 bytes, then its content from `offset` on. Raises NoSuchFile and StreamCut."""
         pod, container = await self._place()
-        command = [*self._program, f"{RUN_FOLDER}/{name}", str(offset)]
+        command = [*_READ, f"{RUN_FOLDER}/{name}", str(offset)]
         try:
             async for data in self.cluster.execute(self._namespace, pod, container, command):
                 yield data
@@ -77,12 +74,7 @@ class Volume:
                 raise NoSuchFile(f"the server of {self.job['metadata']['name']} has not written {name}") from None
             if e.killed:
                 raise StreamCut(f"the command in pod {pod} was killed") from e
-            if self._program != _READ or "No module named" not in e.words:
-                raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
-            self._program = _READ_IN_0_1
-            async with contextlib.aclosing(self.read(name, offset)) as stream:
-                async for data in stream:
-                    yield data
+            raise ClusterError(f"cannot read {name} in pod {pod}: exit code {e.exit_code}: {e.words}") from None
         except ApiFailure as e:
             if e.status in (404, 500):  # the pod has just ended
                 raise StreamCut(str(e)) from e

@@ -34,7 +34,9 @@ from ..waiting import Wait
 def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     """Return the plan for a job that nothing holds back."""
     # A job that was suspended begins its next attempt.
-    memory = persisted.resumed(memory, context.now, active=server_jobs.is_active(context, memory))
+    has_server = server_jobs.is_active(context, memory)
+    memory = _choose_server_image(context, memory, has_server=has_server)
+    memory = persisted.resumed(memory, context.now, active=has_server)
     context = context.enter_attempt(memory.attempt)
 
     # Observe the server and the sites.
@@ -70,6 +72,14 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
         delete=obsolete_jobs + assignments.delete_unwanted(context.seen, site_jobs),
         again=soonest(wait.again, _schedule_next_reconcile(context, memory, server, certificate, views)),
     )
+
+
+def _choose_server_image(context: Context, memory: PersistedState, *, has_server: bool) -> PersistedState:
+    """Give the hub's current image to the first server of each attempt. Restarts within the attempt keep it."""
+    is_resuming = memory.suspended_since is not None and not has_server
+    if is_resuming or memory.server.run == 0:
+        return replace(memory, server_image=context.settings.server_image)
+    return memory
 
 
 def _record_start(context: Context, memory: PersistedState) -> PersistedState:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +12,6 @@ from typing import Any
 import pytest
 
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE, Fedjob, place, started
-from fedjob.server import read_file
 from fedjob.telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,
@@ -118,27 +116,6 @@ def test_a_finished_jobs_model_is_downloaded_despite_cut_connections(
     assert fedjob("download", "digits", "-o", "got.safetensors").stderr == "got.safetensors already has this model\n"
     (tmp_path / "got.safetensors").write_bytes(b"mine")
     assert "--force" in fedjob("download", "digits", "-o", "got.safetensors", code=2).stderr
-
-
-@pytest.mark.nightly
-def test_a_volume_is_read_in_an_image_of_the_first_version(
-    admin: Any, start_operator: Any, submit: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, node: KubeletPort, volume: Path,
-    namespace: str, tmp_path: Path,
-) -> None:  # fmt: skip
-    """Its package has the same program as `fedjob.reader`, and nothing under the present name."""
-    package = tmp_path / "image" / "fedjob"
-    (package / "cli").mkdir(parents=True)
-    for folder in (package, package / "cli"):
-        (folder / "__init__.py").touch()
-    shutil.copy(read_file.__file__, package / "reader.py")
-    node.working_folder = package.parent
-    start_operator()
-    model = volume / "run" / "model.safetensors"
-    finished(kubelet, admin, submit(), namespace, file_digest(model))
-    with Hands(admin, namespace):
-        fedjob("download", "digits", "-o", "got.safetensors")
-    assert (tmp_path / "got.safetensors").read_bytes() == model.read_bytes()
-    assert [command[2] for command in node.commands] == ["fedjob.cli.cluster.read_file", "fedjob.reader"]
 
 
 def test_a_model_with_the_wrong_digest_is_discarded(
