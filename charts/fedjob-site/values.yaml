@@ -84,8 +84,7 @@ claims: []
 
 rbac:
   # Grant the hub's operator its permissions in this namespace. Needed if the hub lists the namespace in
-  # `rbac.granted`; redundant if it has `rbac.clusterWide`. Null: true, but false for a release that was first
-  # installed with version 0.1.
+  # `rbac.granted`; redundant if it has `rbac.clusterWide`. Null: true.
   grant: null
   # Who may approve jobs, besides the namespace's admins: subjects of a RoleBinding, such as {kind: Group,
   # name: data-governance, apiGroup: rbac.authorization.k8s.io}.

@@ -1,14 +1,6 @@
 # `hack/chart-readme` copies the comment above each value into README.md. values.schema.json rejects unknown
 # values.
 
-# Version whose defaults apply to the values that are null below, and to new jobs: "0.1", "0.2" (up to 0.4) or "0.5".
-# Empty: an upgrade keeps its version, and a new release gets "0.5". Argo CD and `helm template` cannot detect an upgrade.
-compatibilityVersion: ""
-
-# Deprecated: controllers that the operator runs, hub and site. Null: both. If no release is installed, setting it
-# selects the compatibility version 0.1, whose values.yaml had it.
-controllers: null
-
 # Replicas of the operator. The one that holds the Lease reconciles; all of them receive progress reports
 # from servers. 0 keeps the operator stopped during a restore.
 replicas: 2
@@ -33,8 +25,7 @@ image:
 serverImage:
   # Registry. Empty: same as `image.registry`.
   registry: ""
-  # Repository. Null: fedjob-server, which contains neither PyTorch nor CUDA. With the compatibility version 0.1,
-  # servers use `runtimeImage` until a value of `serverImage` is set.
+  # Repository. Null: fedjob-server, which contains neither PyTorch nor CUDA.
   repository: null
   # Tag. Empty: the chart's appVersion.
   tag: ""
@@ -72,7 +63,7 @@ rbac:
   # chart fedjob-site does. They can be created later.
   granted: []
   # Watch every namespace, with a ClusterRole. The operator can then read any Secret in the cluster whose
-  # name it knows. Null: false; with the compatibility version 0.1, true unless the two lists above name a namespace.
+  # name it knows. Null: false.
   clusterWide: null
   # Install ValidatingAdmissionPolicies that limit what the operator may write where RBAC cannot: names,
   # labels, owners, types of Secrets, and the pods of Jobs. Another one ties a job's `spec.submitter` to the
@@ -115,8 +106,7 @@ server:
   idleSeconds: 600
   # What a job may request for its server, and whose code may create an initial model on the hub. A job that
   # requests more waits with the reason ServerNotAllowed, whose message names the value to change here. In
-  # patterns, * matches any text without /. A value that is null lists nothing; with the compatibility version 0.1,
-  # it allows everything.
+  # patterns, * matches any text without /. A value that is null lists nothing.
   allowed:
     # Upper bound for each resource. cpu, memory and ephemeral-storage are unbounded unless listed; any
     # other resource, such as nvidia.com/gpu, is refused unless listed.
@@ -301,8 +291,8 @@ storeReports: true
 # Maximum number of jobs per namespace that have pods and assignments at the same time. Later jobs wait,
 # oldest first. 0: no limit. Lower it where a quota has room for the pods of only a few jobs, so that
 # servers do not take the quota of the sites that they wait for. It also bounds the code that a namespace
-# can send to sites before they approve: up to 256 KiB per job and site. Null: 50; with the compatibility
-# version 0.1, no limit. Up to 512 jobs that report WaitingForDecisions do not count.
+# can send to sites before they approve: up to 256 KiB per job and site. Null: 50.
+# Up to 512 jobs that report WaitingForDecisions do not count.
 jobsAtOnce: null
 
 # Number of resources that the operator reconciles concurrently.

@@ -1,6 +1,7 @@
 {{- $labels := include "fedjob-site.labels" . | fromYaml }}
 {{- $remote := include "fedjob-site.remote" . }}
 {{- include "fedjob-site.checkName" . }}
+{{- include "fedjob-site.checkUpgrade" . }}
 apiVersion: fedjob.dev/v1alpha1
 kind: SitePolicy
 metadata:
@@ -41,7 +42,8 @@ spec:
   storageClassName: {{ .storageClassName | quote }}
   {{- end }}
 {{- end }}
-{{- if and (include "fedjob-site.grants" .) (not $remote) }}
+{{- $grants := or (kindIs "invalid" .Values.rbac.grant) .Values.rbac.grant }}
+{{- if and $grants (not $remote) }}
 {{- range $document := .Files.Get "files/role.yaml" | splitList "\n---\n" }}
 {{- $role := $document | fromYaml }}
 {{- if eq $role.kind "ClusterRole" }}

@@ -90,7 +90,7 @@ spec:
             {{- with .Values.metrics.scrapeFrom }}
             - {{ printf "--scrape-from=%s" (join "," .) | quote }}
             {{- end }}
-            {{- if and (hasKey .Values "webhookHosts") (ne (join "," .Values.webhookHosts) "hooks.slack.com") }}
+            {{- if ne (join "," .Values.webhookHosts) "hooks.slack.com" }}
             - {{ printf "--webhook-hosts=%s" (join "," .Values.webhookHosts) | quote }}
             {{- end }}
             {{- $dns := include "fedjob.dns" . | fromYaml }}
@@ -101,7 +101,6 @@ spec:
             {{- include "fedjob.requireSysctls" (list $ "jobs.tcpBufferMiB") }}
             - {{ printf "--tcp-buffer-mib=%d" (int64 .) | quote }}
             {{- end }}
-            {{- include "fedjob.deprecatedArgs" . | nindent 12 }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -24,9 +24,7 @@ spec:
 {{- end }}
 {{- with .Values.metrics.podMonitor }}
 {{- if .enabled }}
-{{- if or $.Values.networkPolicy.enabled (ne $.Values.compatibilityVersion "0.1") }}
 {{- include "fedjob.checkScrape" $ }}
-{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

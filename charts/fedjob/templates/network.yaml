@@ -20,7 +20,6 @@ metadata:
   labels:
     {{- include "fedjob.labels" . | nindent 4 }}
     fedjob.dev/metrics: operator
-  {{- include "fedjob.deprecatedMetadata" . | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -59,7 +59,6 @@ def own(prefix: str, *names: str) -> set[str]:
     ("chart", "values", "expected"),
     [
         ("fedjob", "", own("localhost", *NAMES[:4])),
-        ("fedjob", "compatibilityVersion=0.1", own("localhost", "operator", "gateway", "runtime")),
         ("fedjob", "image.registry=a.example/b", own("a.example/b", *NAMES[:4])),
         ("fedjob", "image.repository=a.example/fedjob-operator", own("a.example", "operator") | own("localhost", *NAMES[1:4])),
         ("fedjob-site", "", own("localhost", "operator")),

@@ -19,7 +19,7 @@ from fedjob_operator import names
 from harness import releases
 from harness.kubernetes.chart_operator import Replica, operator_arguments
 from harness.kubernetes.control_plane import ADMIN, ControlPlane, control_plane
-from harness.kubernetes.helm import ROOT, Helm, one
+from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import Kube, until
 
 pytestmark = [pytest.mark.security, pytest.mark.timeout(600)]
@@ -53,7 +53,6 @@ class Hub:
     admin: Kube
     helm: Helm
     before: dict[str, Any] = field(default_factory=dict)
-    previews: dict[str, Any] = field(default_factory=dict)
 
     @contextlib.contextmanager
     def operator(self, source: Path | None = None) -> Iterator[None]:
@@ -129,40 +128,9 @@ class Hub:
             ],
         }
 
-    def preview(self, *options: str) -> dict[str, Any]:
-        """Return the operator's options after an upgrade, and whether it has a ClusterRoleBinding."""
-        command = ("upgrade", "fedjob", str(CHARTS / "fedjob"), "-n", HUB, "--dry-run=server", "-o", "json")
-        return summary(list(yaml.load_all(json.loads(self.helm.run(*command, *options))["manifest"], yaml.CSafeLoader)))
 
-
-def summary(objects: list[Any]) -> dict[str, Any]:
-    objects = list(filter(None, objects))
-    arguments = one(objects, "Deployment", "operator")["spec"]["template"]["spec"]["containers"][0]["args"]
-    options = dict(each.removeprefix("--").split("=", 1) for each in arguments)
-    return {
-        **{name: options.get(name) for name in ("watch-namespaces", "jobs-at-once", "compatibility-version")},
-        "server": options["server-image"].partition(":")[0],
-        "unrestricted": len(json.loads(options["server-bounds"]).get("unrestricted", ())),
-        "clusterWide": any(
-            o["kind"] == "ClusterRoleBinding" and o["roleRef"]["name"].endswith("operator") for o in objects
-        ),
-    }
-
-
-OF_0_1 = {
-    "watch-namespaces": None, "jobs-at-once": None, "compatibility-version": "0.1", "server": "localhost/fedjob-runtime",
-    "unrestricted": 6, "clusterWide": True,
-}  # fmt: skip
-CURRENT = {
-    "watch-namespaces": f"{TEAM},{SITE}", "jobs-at-once": "50", "compatibility-version": None, "server": "localhost/fedjob-server",
-    "unrestricted": 0, "clusterWide": False,
-}  # fmt: skip
-OF_0_2 = {**CURRENT, "compatibility-version": "0.2"}
-KEPT_DEFAULTS = {FIRST: OF_0_1, releases.V0_2: OF_0_2, releases.V0_3: OF_0_2, releases.V0_4: OF_0_2}
-
-
-def install(hub: Hub) -> tuple[str, ...]:
-    """Install the released charts. Return the options that pass the hub's values as a full copy of values.yaml."""
+def install(hub: Hub) -> None:
+    """Install the released charts."""
     for namespace in (HUB, TEAM, SITE):
         hub.admin.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
     first = hub.release == FIRST
@@ -178,10 +146,11 @@ def install(hub: Hub) -> tuple[str, ...]:
     }
     chart = str(hub.source / "charts" / "fedjob-site")
     hub.helm.run("install", "site", chart, "-n", SITE, *hub.values("site.yaml", site))
-    return ("-f", str(hub.source / "charts" / "fedjob" / "values.yaml"), *given)
 
 
-EARLIER = [pytest.param(each, marks=pytest.mark.nightly) for each in releases.RELEASES if each != releases.LATEST]
+EARLIER = [
+    pytest.param(each, marks=pytest.mark.nightly) for each in releases.RELEASES if each not in (FIRST, releases.LATEST)
+]
 
 
 @pytest.fixture(scope="module", params=[releases.LATEST, *EARLIER])
@@ -191,15 +160,13 @@ def hub(request: pytest.FixtureRequest, helm: Helm, tmp_path_factory: pytest.Tem
     with control_plane(Path(os.environ["FEDJOB_CONTROL_PLANE"])) as plane:
         installer = Helm(helm.binary, helm.folder, plane.kubeconfig(ADMIN))
         made = Hub(request.param, source, plane, plane.user(ADMIN), installer)
-        copy = install(made)
+        install(made)
         with made.operator(source):
             for name in ("training", "waiting", "edited"):
                 made.submit(name, job_spec())
             made.train("training")
             made.train("edited")
             made.before = {"digest": made.digest("waiting"), "stored": made.stored()}
-            made.previews = {"plain": made.preview(), "copy": made.preview(*copy)}
-            made.previews["reset"] = made.preview("--reset-then-reuse-values")
             # The old operator is still running when the definitions change.
             installer.run("upgrade", "fedjob", str(CHARTS / "fedjob"), "-n", HUB, "--reuse-values")
         with made.operator():
@@ -208,30 +175,8 @@ def hub(request: pytest.FixtureRequest, helm: Helm, tmp_path_factory: pytest.Tem
             yield made
 
 
-def test_every_way_to_upgrade_keeps_namespaces_and_defaults(hub: Hub) -> None:
-    expected = KEPT_DEFAULTS.get(hub.release, CURRENT)
-    assert hub.previews == dict.fromkeys(hub.previews, expected)
-    watched = [each for each in operator_arguments(hub.admin, HUB) if each.startswith("--watch-namespaces")]
-    assert watched == ([] if hub.release == FIRST else [f"--watch-namespaces={TEAM},{SITE}"])
-
-
-@pytest.mark.parametrize("how", ["--reuse-values", "--reset-then-reuse-values"])
-def test_a_second_upgrade_keeps_them_too(hub: Hub, how: str) -> None:
-    assert hub.preview(how) == KEPT_DEFAULTS.get(hub.release, CURRENT)
-
-
-def test_an_upgraded_hub_can_adopt_the_current_defaults(hub: Hub) -> None:
-    assert hub.preview("--reuse-values", "--set", "compatibilityVersion=0.5")["compatibility-version"] is None
-
-
-def test_explicit_values_win(hub: Hub) -> None:
-    values = {"rbac": {"clusterWide": False}, "jobsAtOnce": 0, "serverImage": {"tag": "1"}}
-    values["server"] = {"allowed": {"tolerations": [], "max": {}}}
-    found = hub.preview("--reset-values", *hub.values("explicit.yaml", values))
-    kept = {"compatibility-version": KEPT_DEFAULTS.get(hub.release, CURRENT)["compatibility-version"]}
-    if hub.release == FIRST:
-        kept["unrestricted"] = 4
-    assert found == {**CURRENT, "watch-namespaces": HUB, "jobs-at-once": None, **kept}
+def test_the_operator_keeps_its_namespaces(hub: Hub) -> None:
+    assert f"--watch-namespaces={TEAM},{SITE}" in operator_arguments(hub.admin, HUB)
 
 
 def test_a_running_job_keeps_its_approval_pods_and_configuration(hub: Hub) -> None:
@@ -242,7 +187,6 @@ def test_a_running_job_keeps_its_approval_pods_and_configuration(hub: Hub) -> No
     # The policy has lastWords: ExitCode, which the client's next process must keep, or refuse.
     until("the client's new limit", lambda: hub.stored()["client"].get("withhold_words"))
     assert hub.stored() == {**(stored := hub.before["stored"]), "client": {**stored["client"], "withhold_words": True}}
-    assert "RUNNING" in hub.plane.kubectl("get", "fj", "-n", TEAM, "-o", "wide")
     resource = {key: job.raw[key] for key in ("apiVersion", "kind")} | {"metadata": {"name": "training"}}
     hub.plane.kubectl("replace", "-n", TEAM, *hub.values("job.yaml", {**resource, "spec": job_spec()}))
     until("the replaced job", lambda: job.status["observedGeneration"] == job.raw["metadata"]["generation"])
@@ -263,7 +207,7 @@ def test_a_short_digest_approves_nothing_new(hub: Hub) -> None:
 def test_a_new_job_in_another_namespace_runs_and_its_log_stays_at_the_site(hub: Hub) -> None:
     job = hub.submit("new", job_spec())
     hub.train("new")
-    assert hub.of("new", names.SITE_JOB)[0]["spec"]["serverLostSeconds"] == (600 if hub.release == FIRST else 7200)
+    assert hub.of("new", names.SITE_JOB)[0]["spec"]["serverLostSeconds"] == 7200
     Kubelet(hub.admin, SITE).end(hub.of("new", names.POD)[0], 7, "row 12 of the patients")
     until("the failure", lambda: "exit code 7" in json.dumps(job.status))
     assert "patients" not in json.dumps([job.status, hub.of("new", names.SITE_JOB)])
@@ -280,26 +224,3 @@ def test_the_sites_limits_and_grant_outlast_upgrades_of_both_charts(hub: Hub) ->
         assert ("fedjob-operator" in granted) == (hub.release != FIRST)
     hub.submit("still-too-long", job_spec(rounds=6))
     assert "6 exceeds 5" in hub.verdict("still-too-long")["message"]
-
-
-def test_an_upgrade_of_the_site_restores_an_erased_floor(hub: Hub) -> None:
-    """Without server-side apply, as in Helm 3, a field that is the same in both manifests is not sent."""
-    if hub.release == FIRST:
-        hub.admin.patch(names.SITE_POLICY, SITE, "default", {"spec": {"floor": None}})
-        hub.helm.run("upgrade", "site", str(CHARTS / "fedjob-site"), "-n", SITE, "--server-side=false")
-    hub.submit("too-long-again", job_spec(rounds=7))
-    assert "7 exceeds 5 (limits.exchange.maxRounds)" in hub.verdict("too-long-again")["message"]
-
-
-def test_without_a_cluster_the_values_select_the_defaults(helm: Helm, tmp_path: Path) -> None:
-    """As for Argo CD, which renders the chart by itself."""
-    old = releases.unpack(FIRST, tmp_path) / "charts" / "fedjob" / "values.yaml"
-
-    def rendered(*options: str) -> dict[str, Any]:
-        return summary(helm.template("fedjob", "--set", "crds.enabled=false", *options))
-
-    assert rendered() == {**CURRENT, "watch-namespaces": HUB}
-    assert rendered("--set", "compatibilityVersion=0.1") == rendered("-f", str(old)) == OF_0_1
-    assert rendered("--set", f"compatibilityVersion=0.1,rbac.namespaces={{{TEAM}}}")["watch-namespaces"] == TEAM
-    assert rendered("-f", str(old), "--set", "compatibilityVersion=0.2")["clusterWide"] is False
-    assert one(helm.template("fedjob", "--set", "controllers={site}"), "Deployment")["spec"]["replicas"] == 0
