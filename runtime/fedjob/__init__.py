@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING, Any, Literal
 __version__ = "0.6.0"
 
 from . import errors
-from .base import deprecated
 from .client import (
     Client,
     Receipt,
@@ -123,10 +122,7 @@ __all__ = [
     "train_trees",
 ]
 
-if not TYPE_CHECKING:  # else type checkers would accept any name
-    __all__ += deprecated.names_in(__name__)
-    __getattr__ = deprecated.forwarding(__name__)
-    __path__.append(os.path.join(__path__[0], "compat"))  # noqa: PTH118 - pathlib is slow to import
+__path__.append(os.path.join(__path__[0], "compat"))  # noqa: PTH118 - pathlib is slow to import
 
 
 def partition(

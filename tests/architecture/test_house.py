@@ -39,7 +39,7 @@ def test_the_messages_on_the_wire_are_those_of_wire_proto(tmp_path: Path) -> Non
 
 
 def test_nothing_is_dispatched_through_strings() -> None:
-    """No `__getattr__`, no import by a computed name; except for a user's own code, and deprecated names."""
+    """No `__getattr__`, no import by a computed name; except for a user's own code."""
 
     def attribute_hooks(source):
         functions = (n for n in nodes(source) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef))
@@ -60,7 +60,6 @@ def test_nothing_is_dispatched_through_strings() -> None:
                 not in (
                     "model_from_code.py",
                     "custom.py",
-                    "deprecated.py",
                     "extension_modules.py",
                     "preload.py",
                     "script.py",

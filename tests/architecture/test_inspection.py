@@ -33,7 +33,6 @@ INSPECTORS = {
     "runtime/fedjob/client/__init__.py": "a traceback, for a collective of torch that has timed out",
     "runtime/fedjob/client/process/first_error.py": "a traceback or the stack, for the line at which a script fails",
     "runtime/fedjob/local/debug/job.py": "a traceback, to hide its own frames",
-    "runtime/fedjob/base/deprecated.py": "the stack, for a star import and for the line of a warning",
     "runtime/fedjob/server/model_from_code.py": "the literal arguments in spec.model.initial.object",
     "runtime/fedjob/cluster/downloads/checkpoint.py": "fedjob's own source, which it runs in a pod",
     "runtime/fedjob/cluster/downloads/results.py": "the same",

@@ -77,22 +77,29 @@ def test_a_file_further_up_or_named_like_a_site_names_the_option_that_finds_it(t
     releases.fedjob(releases.ROOT, folder, "run", "job.json", "--in-place")
 
 
-def test_values_that_the_first_release_converted_still_count_with_a_warning():
+@pytest.mark.filterwarnings("error")
+def test_numbers_may_be_text_and_the_names_of_metrics_numbers():
     def site(model):
         meta = {"num_examples": "3", "at": datetime.date(2030, 1, 1), "rows": np.ones(9), 1: Path("x"), "lr": 0.1}
         return fedjob.FLModel(params=model.params, metrics={7: "0.25", np.int64(8): 1}, meta=meta)
 
-    with pytest.warns(DeprecationWarning, match="is deprecated"):
-        [record] = testing.run(api.FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": site}).history
+    [record] = testing.run(api.FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": site}).history
     assert (record.metrics, record.sites["a"].examples) == ({"7": 0.25, "8": 1.0}, 3.0)
 
 
 def test_what_json_cannot_hold_stays_at_the_site():
-    with pytest.warns(DeprecationWarning, match=r"meta\['rows'\].* is deprecated") as warned:
-        assert values.sendable_notes({"rows": np.ones(9), "lr": 0.1}) == {"lr": 0.1}
-    assert warned[0].filename == __file__
+    assert values.sendable_notes({"rows": np.ones(9), "lr": 0.1}) == {"lr": 0.1}
+
+
+@pytest.mark.parametrize("count", [lambda rows: {7: rows}, lambda rows: np.array([rows])], ids=["by class", "array"])
+def test_counts_that_json_cannot_hold_still_weight_the_metrics(count):
+    def site(score, rows):
+        meta = {"num_evaluated": count(rows)}
+        return lambda model: fedjob.FLModel(params=model.params, metrics={7: score}, meta=meta)
+
+    [record] = testing.run(api.FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": site(1, 30), "b": site(0, 10)}).history
+    assert record.metrics == {"7": 0.75}
 
 
 def test_a_logged_value_may_be_text_and_its_step_negative():
-    with pytest.warns(DeprecationWarning, match="is deprecated"):
-        assert checked("loss", "0.5", -1) == ("loss", 0.5, None)
+    assert checked("loss", "0.5", -1) == ("loss", 0.5, None)

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from fedjob.base import deprecated
 from harness.reference import api, job_warnings
 from harness.reference.docstrings import markdown
 from harness.reference.pages import FOLDER, PAGES
@@ -32,7 +31,7 @@ def test_every_public_name_is_in_the_section_of_its_module():
             "like `fedjob.client`" in sections[module] and name in exported(importlib.import_module("fedjob.client"))
         )
     ]
-    assert set(missing) - set(deprecated.NAMES) == set()
+    assert missing == []
 
 
 @pytest.mark.integration

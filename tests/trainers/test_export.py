@@ -477,7 +477,9 @@ def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
     import mlflow
 
     folder = Path(mlflow.artifacts.download_artifacts(reference, dst_path=str(tmp_path / "got")))
-    assert (folder / "model.safetensors").read_bytes() == (folder / "best.safetensors").read_bytes()
+    assert [file.name for file in folder.glob("*.safetensors")] == ["model.safetensors"]
+    best_bytes = Path("runs/best-01/best.safetensors").read_bytes()
+    assert (folder / "model.safetensors").read_bytes() == best_bytes
     card = folder / "README.md"
     assert "| val/steps | 1.000 |" in card.read_text()
     card.write_text(card.read_text() + "For research only.")
@@ -485,11 +487,15 @@ def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
         assert export("runs/best-01", "mlflow:m", "--best", "--card", card) == "models:/m/2"
     second = mlflow.artifacts.download_artifacts("models:/m/2", dst_path=str(tmp_path / "second"))
     assert Path(second, "README.md").read_bytes() == card.read_bytes()
-    for _ in ("as exported", "as fedjob 0.3 exported it"):
+    # Stored exports have the best model under either name, or under both.
+    for names in (["model"], ["model", "best"], ["best"]):
+        for file in folder.glob("*.safetensors"):
+            file.unlink()
+        for name in names:
+            (folder / f"{name}.safetensors").write_bytes(best_bytes)
         model = {"w": np.zeros(MODEL_BYTES // 4, np.float32)}
         fedjob.load(model, folder)
         assert model["w"][0] == 1
-        (folder / "model.safetensors").unlink(missing_ok=True)
 
 
 def copied(run: Path, tmp_path: Path) -> Path:

@@ -4,8 +4,6 @@ Each class is a pydantic model of a part of a job file or resource. Its attribut
 docs/reference/job.md and resources.md in snake_case, as in `job.spec.workflow.clients_per_round`.
 """
 
-from typing import TYPE_CHECKING
-
 from fedjob.api.v1alpha1.conditions import Condition, Status
 from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.api.v1alpha1.job import (
@@ -66,7 +64,6 @@ from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
 from fedjob.api.v1alpha1.workflows.swarm import Swarm
 from fedjob.api.v1alpha1.workflows.trimmed_mean import TrimmedMean
-from fedjob.base import deprecated
 
 __all__ = [
     "API_VERSION",
@@ -146,7 +143,4 @@ __all__ = [
 # Every workflow of the union is public here. Naming it above is optional, and shows it to type checkers as well.
 _UNLISTED = {kind.__name__: kind for kind in _CLASSES.values() if kind.__name__ not in __all__}
 globals().update(_UNLISTED)
-
-if not TYPE_CHECKING:  # else type checkers would accept any name
-    __all__ += [*_UNLISTED, *deprecated.names_in(__name__)]
-    __getattr__ = deprecated.forwarding(__name__)
+__all__ += [*_UNLISTED]

@@ -22,7 +22,6 @@ from traceback import walk_tb
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from ..base import deprecated
 from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
@@ -61,10 +60,6 @@ __all__ = [
     "system_info",
     "train_trees",
 ]
-
-if not TYPE_CHECKING:  # else type checkers would accept any name
-    __all__ += deprecated.names_in(__name__)
-    __getattr__ = deprecated.forwarding(__name__)
 
 _log = logging.getLogger("fedjob")
 _TIMED_OUT = re.compile("timed? ?out", re.IGNORECASE)
@@ -271,7 +266,8 @@ def log(
     since a thread or an exit handler may log later.
 
     key: name of the scalar. value: a single number, any float.
-    step, global_step: two names for the script's own count of steps, an integer from 0.
+    step, global_step: two names for the script's own count of steps, an integer from 0. A negative one, which
+    trainers use before their first step, means that the value has no step.
     data_type: accepted for scripts written for NVFLARE, and ignored.
     Raises TypeError or ValueError for invalid arguments, on every rank.
 

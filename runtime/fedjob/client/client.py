@@ -260,9 +260,6 @@ class Client:
         """Whether there is a task that the script has not sent a result for."""
         return self._session.task is not None or self._task_assumed or self._session.is_task_due
 
-    def filled(self, model: Any) -> None:
-        """Do nothing. It remains for programs that were written against earlier releases."""
-
     def compare_module(self, travelling: Collection[str]) -> None:
         """Raise ValueError unless the watched module is the job's model, beside the tensors with these names."""
         self._module_watch.compare(self._require_task(), travelling)

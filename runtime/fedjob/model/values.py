@@ -7,7 +7,6 @@ import operator
 from collections.abc import Mapping
 from typing import Any
 
-from ..base import deprecated
 from ..base.text.sanitize import legible
 
 _TEXTS = (str, bytes, bytearray)
@@ -29,7 +28,7 @@ def name(value: Any, what: str) -> str:
 
 
 def number(value: Any, what: str) -> float:
-    """Convert a Python number, or an array or tensor with one element, to float. A bool becomes 0 or 1.
+    """Convert a Python number, its text, or an array or tensor with one element, to float. A bool becomes 0 or 1.
 
     what: the number's name, for messages. Raises TypeError or ValueError, with the remedy.
     """
@@ -37,7 +36,6 @@ def number(value: Any, what: str) -> float:
     if isinstance(value, str):
         with contextlib.suppress(ValueError):
             value = float(value)
-            deprecated.warn(f"{what}: a number as text", "the number itself")
     try:
         item = getattr(value, "item", None)
         single = item() if callable(item) else value
@@ -60,8 +58,7 @@ def scores(metrics: Mapping[str, Any] | None) -> dict[str, float]:
 
 
 def _metric_name(key: Any) -> str:
-    if not isinstance(key, str):
-        deprecated.warn(f"metrics: {_kind(key)} as a name", "a str")
+    """Return a metric's name as text; the key may be the number of a class."""
     return name(key if isinstance(key, str) else str(key), "metrics")
 
 
@@ -76,7 +73,7 @@ def examples(meta: Mapping[str, Any], keys: tuple[str, ...]) -> float:
 
 
 def step(value: Any, what: str) -> int | None:
-    """Validate a training step, or None. what: its name, for messages. Raises TypeError or ValueError."""
+    """Return a training step, or None if it is None or negative. what: its name. Raises TypeError or ValueError."""
     if value is None:
         return None
     try:
@@ -84,7 +81,6 @@ def step(value: Any, what: str) -> int | None:
     except TypeError:
         raise TypeError(f"{what} is {_kind(value)}; expected a non-negative integer") from None
     if at < 0:
-        deprecated.warn(f"{what}: a negative number", "None")
         return None
     if at >= _MOST_STEPS:
         raise ValueError(f"{what} is {at}; expected an integer from 0 to {_MOST_STEPS - 1}")
@@ -101,14 +97,23 @@ def notes(meta: Mapping[str, Any] | None, what: str = "meta") -> dict[str, Any]:
 
 
 def sendable_notes(meta: Mapping[str, Any] | None) -> dict[str, Any]:
-    """Return `notes` without the entries that JSON cannot represent, for a workflow that reads none of the script's."""
+    """Return `notes` for a workflow that reads only the counts, without other entries that JSON cannot represent."""
     kept: dict[str, Any] = {}
     for key, value in (meta or {}).items():
         try:
             kept |= notes({key: value})
-        except TypeError:  # not sent as text, which could quote a site's data
-            deprecated.warn(f"meta[{key!r}] is not sent: a value that is not JSON", "text, numbers, lists and dicts")
+        except TypeError:
+            # The weights of the metrics must arrive. Other values are not sent as text, which could quote a site's data.
+            if key == "num_evaluated":
+                kept[key] = _counts(value, f"meta[{key!r}]")
     return kept
+
+
+def _counts(value: Any, what: str) -> float | dict[str, float]:
+    """Convert a count, or one for each metric, in the way that `scores` converts the metrics."""
+    if not isinstance(value, Mapping):
+        return number(value, what)
+    return {_metric_name(key): number(count, f"{what}[{key!r}]") for key, count in value.items()}
 
 
 def _note(value: Any, what: str, outer: tuple[int, ...]) -> Any:

@@ -16,7 +16,6 @@ from typing import Any
 from pydantic import BaseModel
 
 import fedjob
-from fedjob.base import deprecated
 
 from ..surface.python_api import MODULES, exported
 from .docstrings import markdown, summary
@@ -31,7 +30,7 @@ INTRODUCTIONS = {
 
 The functions and classes that training scripts and notebooks use. [Write a training
 script](../guides/data-scientist/training-script.md) shows them together. Custom algorithms have the
-[workflow API](workflow-api.md), and [Versions](versioning.md#deprecated-names) lists deprecated names.""",
+[workflow API](workflow-api.md).""",
     WORKFLOW: f"""\
 # Workflow API reference
 
@@ -80,7 +79,7 @@ _RETURNED = {
 }
 # Public by the rule of versioning.md, but made for fedjob's own parts. They get one line each.
 _LOW_LEVEL = {
-    "Client": "module_watch compare_module offer_later at_hand train_privately filled keyring serve scores group repeats",
+    "Client": "module_watch compare_module offer_later at_hand train_privately keyring serve scores group repeats",
     "Correction": "close",
     "FLModel": "close_corrections",
     "TaskKind": "sealed",
@@ -116,7 +115,7 @@ def page(name: str) -> str:
 
 def _module(name: str, first: list[str]) -> Iterator[str]:
     module, client = importlib.import_module(name), importlib.import_module("fedjob.client")
-    things = {each: getattr(module, each) for each in exported(module) if f"{name}.{each}" not in deprecated.NAMES}
+    things = {each: getattr(module, each) for each in exported(module)}
     yield f"## Module `{name}`"  # else the anchors of `fedjob.client` and `fedjob.Client` would be equal
     yield markdown(inspect.cleandoc(module.__doc__))
     if module is fedjob:

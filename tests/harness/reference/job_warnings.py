@@ -18,7 +18,7 @@ _INTRODUCTION = """\
 A warning reports a problem that did not stop the job. It appears in the terminal, the report and the job's status.
 Its message names the site, tensor or field concerned. For failed jobs, see [status conditions](conditions.md).
 """
-_CALL = re.compile(r"((?<!deprecated\.)\b_?warn|_once|warnings\.(add|set)|(Job|Site)Warning)$")
+_CALL = re.compile(r"(\b_?warn|_once|warnings\.(add|set)|(Job|Site)Warning)$")
 _WORD = re.compile(r"([A-Z][a-z0-9]+)+")
 
 

@@ -7,7 +7,6 @@ import enum
 import importlib
 import inspect
 import math
-import warnings
 from collections.abc import Iterator
 from types import ModuleType
 from typing import Any
@@ -35,17 +34,16 @@ _INTERNAL_OF_CLIENT = {"group", "repeats"}  # set by fedjob's own trainers
 
 def entries() -> Iterator[Entry]:
     """Yield the names of the public modules. Those that a module takes from `fedjob` have their details there."""
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        top = importlib.import_module("fedjob")
-        for module in map(importlib.import_module, MODULES):
-            for name in exported(module):
-                thing, path = getattr(module, name), f"python {module.__name__}.{name}"
-                if module is not top and name in top.__all__ and getattr(top, name) is thing:
-                    yield path, {"is": f"fedjob.{name}"}
-                else:
-                    yield from described(path, thing)
-        yield from described("python fedjob.run()", importlib.import_module("fedjob.notebook").CompleteRun)
-        yield from described("python fedjob.compare()", importlib.import_module("fedjob.notebook").ComparedRuns)
+    top = importlib.import_module("fedjob")
+    for module in map(importlib.import_module, MODULES):
+        for name in exported(module):
+            thing, path = getattr(module, name), f"python {module.__name__}.{name}"
+            if module is not top and name in top.__all__ and getattr(top, name) is thing:
+                yield path, {"is": f"fedjob.{name}"}
+            else:
+                yield from described(path, thing)
+    yield from described("python fedjob.run()", importlib.import_module("fedjob.notebook").CompleteRun)
+    yield from described("python fedjob.compare()", importlib.import_module("fedjob.notebook").ComparedRuns)
 
 
 def exported(module: ModuleType) -> list[str]:

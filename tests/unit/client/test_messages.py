@@ -268,5 +268,4 @@ def test_an_array_in_meta_is_refused_by_a_workflow_that_may_read_it(tmp_path: Pa
     custom = config(tmp_path, "FULL").model_copy(update={"workflow": {"type": "Custom"}})
     with pytest.raises(TypeError, match=r"meta\['delta'\] is an ndarray"):
         announcement(task(), model, {}, custom)
-    with pytest.warns(DeprecationWarning, match="is not sent"):
-        assert sent(model, tmp_path)[0].meta == {}
+    assert sent(model, tmp_path)[0].meta == {}

@@ -124,9 +124,7 @@ def _log(client: Any, run_id: str, contents: Contents) -> None:
     client.log_batch(run_id, [Metric(name, lineage.metrics[name], now_ms, lineage.rounds) for name in names])
     client.log_text(run_id, lineage.document(), f"{_FOLDER}/{LINEAGE_FILE}")
     with named_as_model(contents.model) as named:
-        # The best model also keeps its own name, by which programs for fedjob 0.3 read it.
-        for file in dict.fromkeys((named, contents.model)):
-            client.log_artifact(run_id, str(file), _FOLDER)
+        client.log_artifact(run_id, str(named), _FOLDER)
     for name, file in contents.others.items():
         client.log_artifact(run_id, str(file), str(PurePosixPath(_FOLDER, name).parent))
 

@@ -55,7 +55,7 @@ def find(path: Path) -> Path:
     if not path.is_dir():
         return path
     model, best = path / MODEL_FILE, path / BEST_FILE
-    # Up to fedjob 0.3, the best model kept its name in MLflow. In a run's folder, it is no substitute for the final one.
+    # Some stored MLflow exports have only this name. In a run's folder, it is no substitute for the final model.
     is_export_of_best = not model.exists() and best.exists() and (path / LINEAGE_FILE).exists()
     return best if is_export_of_best else model
 
