@@ -67,6 +67,8 @@ def explain_terms(texts: Iterable[str]) -> dict[str, str]:
 def describe_job_at_site(job: Summary, stop_remedy: str | None = None) -> Standing:
     """Return where a job stands at a site. stop_remedy: see `enforce_denial`."""
     state = job.state
+    if state.is_stopping:
+        return Standing("Stopping", "bad", "The job may no longer run here, and the site is ending its program.")
     if state.reason == DENIED:
         return _describe_denial(state, stop_remedy)
     if state.has_ended:
@@ -100,12 +102,12 @@ def _describe_denial(state: State, stop_remedy: str | None) -> Standing:
         danger = "The job still runs and can send results, because the site does not respond."
         return Standing("Still running", "bad", f"{danger} {text} Ask the site's administrator now to {stop_remedy}")
     if stop_remedy is not None:
-        done = "The site does not respond, so the console has stopped the program itself. It ends within a minute."
+        done = "The site does not respond, so the console has stopped the program itself."
         return Standing("Stopped", "bad", f"{done} {text}")
     if not state.is_confirmed:
         waiting = "The site has not confirmed this yet, so the job may still be running."
         return Standing("Denial recorded", "warn", f"{waiting} {text}")
-    return Standing("Stopping" if state.is_running else "Denied", "bad", text)
+    return Standing("Denied", "bad", text)
 
 
 def _describe_end(job: Summary) -> Standing:

@@ -51,17 +51,23 @@ def read_route(path: Path) -> Route:
     return Route(stored["address"], stored["proxy"], tuple(stored["blocks"]))
 
 
-def serve(listener: socket.socket, route_file: Path, complain: Callable[[str], None]) -> None:
+def serve(
+    listener: socket.socket, route_file: Path, complain: Callable[[str], None], is_cut: Callable[[], bool]
+) -> None:
     """Relay the connections of a listening socket, for as long as the process runs.
 
     route_file: read for each connection, as the hub may move. complain: called with why one has failed.
+    is_cut: asked before each connection and each block of bytes. Once it is true, nothing more passes.
     """
     room = threading.BoundedSemaphore(MOST_CONNECTIONS)
 
     def relay(inner: socket.socket) -> None:
         try:
-            with inner, dial(read_route(route_file)) as outer:
-                _exchange(inner, outer)
+            with inner:
+                if is_cut():
+                    return
+                with dial(read_route(route_file)) as outer:
+                    _exchange(inner, outer, is_cut)
         except OSError as e:
             complain(f"the relay cannot reach the hub: {e.strerror or e}")
         finally:
@@ -127,12 +133,12 @@ def _open_tunnel(connection: socket.socket, route: Route) -> None:
         )
 
 
-def _exchange(inner: socket.socket, outer: socket.socket) -> None:
+def _exchange(inner: socket.socket, outer: socket.socket, is_cut: Callable[[], bool]) -> None:
     """Move bytes both ways until one side closes."""
     inner.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
     ended = threading.Semaphore(0)
     pumps = [
-        threading.Thread(target=_pump, args=(source, target, ended), daemon=True)
+        threading.Thread(target=_pump, args=(source, target, ended, is_cut), daemon=True)
         for source, target in ((inner, outer), (outer, inner))
     ]
     for pump in pumps:
@@ -146,7 +152,7 @@ def _exchange(inner: socket.socket, outer: socket.socket) -> None:
         pump.join()
 
 
-def _pump(source: socket.socket, target: socket.socket, ended: threading.Semaphore) -> None:
+def _pump(source: socket.socket, target: socket.socket, ended: threading.Semaphore, is_cut: Callable[[], bool]) -> None:
     """Move bytes through a pipe, within the kernel."""
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         read_end, write_end = os.pipe()
@@ -154,7 +160,7 @@ def _pump(source: socket.socket, target: socket.socket, ended: threading.Semapho
         stack.callback(os.close, write_end)
         with contextlib.suppress(OSError):  # beyond the account's allowance, a pipe keeps its 64 KiB
             fcntl.fcntl(write_end, fcntl.F_SETPIPE_SZ, _BUFFER_BYTES)
-        while count := os.splice(source.fileno(), write_end, _BUFFER_BYTES):
+        while (count := os.splice(source.fileno(), write_end, _BUFFER_BYTES)) and not is_cut():
             while count:
                 count -= os.splice(read_end, target.fileno(), count)
     with contextlib.suppress(OSError):

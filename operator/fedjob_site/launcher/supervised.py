@@ -97,7 +97,7 @@ class Supervised:
         await process.wait()
 
     def stop(self, note: str = "") -> None:
-        """Have the container ended: with SIGTERM, and after its grace period with SIGKILL. note: see `read_stop_note`."""
+        """Cut the container off from the hub, and have it ended. note: see `read_stop_note`."""
         if self.base_provider.is_alive:
             self.base_provider.stop()
         path = self.folder / supervisor.STOP_FILE

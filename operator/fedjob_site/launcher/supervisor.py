@@ -27,7 +27,7 @@ from . import processes, relay
 ORDERS_FILE: Final = "orders.json"  # what to run. It has the job's secrets, so the supervisor deletes it
 LOCK_FILE: Final = "lock"  # locked for as long as the supervisor runs
 ENGINE_FILE: Final = "engine"  # identity of the engine's process, if the container descends from it
-STOP_FILE: Final = "stop"  # asks it to end the container
+STOP_FILE: Final = "stop"  # cuts the relay, and asks the supervisor to end the container
 EXIT_FILE: Final = "exit.json"
 SOCKET_FILE: Final = "relay/hub.sock"
 LOG_BYTES: Final = 10 << 20  # of each of the two files of a log
@@ -171,7 +171,8 @@ def _start_relay(route_file: Path, log: _Log) -> None:
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(SOCKET_FILE)  # a relative path, as that of a socket has at most 107 bytes
     listener.listen(relay.MOST_CONNECTIONS)
-    threading.Thread(target=relay.serve, args=(listener, route_file, log.complain), daemon=True).start()
+    is_cut = Path(STOP_FILE).exists  # a stopped script sends nothing more, however long it takes to end
+    threading.Thread(target=relay.serve, args=(listener, route_file, log.complain, is_cut), daemon=True).start()
 
 
 def _run(orders: Orders, log: _Log, signalled: threading.Event) -> int:

@@ -28,7 +28,7 @@ from pydantic import (
 from pydantic_core import ErrorDetails
 
 from .. import __version__
-from ..base.environment import MALLOC_BYTES, UNIX_SCHEME
+from ..base.environment import COMMAND_PID_VARIABLE, MALLOC_BYTES, UNIX_SCHEME
 from ..base.environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
 from ..base.environment import OWN_PREFIX as OWN_PREFIX
 from ..base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
@@ -474,7 +474,9 @@ def read_ranks(rank: int | str | None = None) -> Ranks:
 
     Ignores the environment for a container's command: no launcher started it, so the variables have another origin.
     """
-    if rank is None and (os.getppid() if is_relayed() else os.getpid()) == 1:
+    process = os.getppid() if is_relayed() else os.getpid()
+    is_container_command = str(process) == os.environ.get(COMMAND_PID_VARIABLE, "1")
+    if rank is None and is_container_command:
         return Ranks()
     try:
         return Ranks(rank=int(os.environ.get("RANK", "0") if rank is None else rank),

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 OWN_PREFIX = "FEDJOB_"
 CPUS_VARIABLE = "FEDJOB_CPUS"  # a container's limit or allocation, which its cgroups do not show under every engine
 RECORD_FILE_VARIABLE = "FEDJOB_RECORD_FILE"  # from which the operator takes the record, after the process
+COMMAND_PID_VARIABLE = "FEDJOB_COMMAND_PID"  # the process of a container's command, if that is not PID 1
 TASK_VARIABLE = "FEDJOB_TASK"  # the folder of the one task for which a script is started; see `per_task`
 CODE_FOLDER = "/opt/fedjob/trainer"  # in a container: spec.trainer.files, read-only
 CODE_COPY = "/tmp/fedjob-work"  # in a container; see `launch.code_copy`

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 MODEL_FILE: Final = "model.safetensors"
 RECORD_FILE: Final = "record.json"
+STATE_RECORD_FILE: Final = "site-record.json"  # beside the state, if the site has no folder for outputs
 SCRIPT_FOLDER: Final = "script"  # FEDJOB_OUTPUT; apart, as trainers write a model.safetensors of their own
 OUTPUTS_FOLDER: Final = "outputs"  # on the claim
 RECORD_BYTES: Final = 16_384  # that a reader takes of a record, a termination message or a scrape

@@ -49,6 +49,14 @@ class Consortium:
                 if self.cluster.admin.get(names.FEDERATED_SITE, SYSTEM, name):
                     self.cluster.admin.delete(names.FEDERATED_SITE, SYSTEM, name)
 
+    def pin_image(self, machine: MachineSite | None) -> str:
+        """Return IMAGE by its digest, as a machine or else the cluster's node has it."""
+        repository = IMAGE.rpartition(":")[0]
+        if machine is None:
+            return next(name for name in containerd.images(self.cluster.nodes[0]) if name.startswith(f"{repository}@"))
+        words = "inspect", "--tls-verify=false", "--no-tags", "--format={{.Digest}}", f"docker://{IMAGE}"
+        return f"{repository}@{machine.host.run('skopeo', *words, root=True).stdout.strip()}"
+
     @contextlib.contextmanager
     def submit(self, document: dict[str, Any]) -> Iterator[job_fixture.Submitted]:
         """Run a job inside the block."""

@@ -114,3 +114,21 @@ def test_a_container_that_ignores_sigterm_is_killed_with_its_descendants(start, 
     wait_until(lambda: not container.is_alive)
     assert (container.read_exit().exit_code, container.read_stop_note()) == (137, "why")
     wait_until(lambda: not proc.command(child))
+
+
+@pytest.mark.integration
+@pytest.mark.security
+def test_nothing_passes_once_a_container_is_told_to_stop_although_it_runs_on(start, hub, tmp_path):
+    container = start("trap '' TERM; touch trapped; until [ -e go ]; do sleep 0.05; done", relay.Route(hub.address))
+    wait_until((tmp_path / "trapped").exists)
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(supervisor.SOCKET_FILE)
+        connection.sendall(b"before")
+        assert connection.recv(16) == b"before"
+        container.stop()
+        connection.sendall(b"after")
+        assert connection.recv(16) == b""
+    assert echo(b"again") == b""
+    assert len(hub.peers) == 1
+    assert container.is_alive
+    (tmp_path / "go").touch()

@@ -354,9 +354,8 @@ def test_files_keep_their_paths() -> None:
 )  # fmt: skip
 def test_the_command_is_wrapped_in_torchrun_for_several_processes(trainer: dict[str, Any], command: list[str]) -> None:
     made = client.job(at(trainer=trainer), 1).manifest["spec"]
-    assert made["template"]["spec"]["containers"][0]["command"] == wrapper.launch(
-        command, trainer.get("processesPerNode", 1)
-    )
+    launched = wrapper.launch(command, trainer.get("processesPerNode", 1))
+    assert made["template"]["spec"]["containers"][0]["command"][-len(launched) :] == launched
     assert made["completionMode"] == "NonIndexed"
 
 

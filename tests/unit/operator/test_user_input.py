@@ -101,7 +101,7 @@ def test_the_expansion_matches_the_kubelets_own_tests(text: str, becomes: str) -
 @example(arguments=["--lr=$(FEDJOB_CONFIG)"], value="pa$$word", other="$$(A)")
 def test_arguments_and_variables_arrive_as_they_were_written(arguments: list[str], value: str, other: str) -> None:
     command, variables = started(of_client(of(arguments, {"RUN": value, "A": other})), {})
-    assert command == wrapper.launch(["python", *arguments])
+    assert command[4:] == wrapper.launch(["python", *arguments])  # after the init process
     assert (variables["RUN"], variables["A"]) == (value, other)
 
 

@@ -15,7 +15,7 @@ from ..common.diff import differing
 from ..common.run import previous_run_alive
 from . import peer_key, restrictions
 from .context import Context
-from .manifests import base_model, state
+from .manifests import base_model, state, stopping
 from .manifests import client as manifests
 from .script_run import Script
 
@@ -92,6 +92,13 @@ def _has_other_restrictions(context: Context, job: BatchJob) -> bool:
 def delete_active(seen: ObservedSite) -> tuple[Delete, ...]:
     """Return the deletion of the Jobs that may have a pod."""
     return _delete(seen, (job for job in seen.jobs if _may_have_pod(job)))
+
+
+def close_network(seen: ObservedSite) -> tuple[Manifest, ...]:
+    """Return the NetworkPolicy that cuts off the pods of an assignment that has run. The next run opens it again."""
+    if not any(child.kind == names.NETWORK_POLICY.name and child.owned for child in seen.children):
+        return ()
+    return tuple(differing([stopping.closed_network_policy(seen.site_job)], seen.children))
 
 
 def _may_have_pod(job: BatchJob) -> bool:

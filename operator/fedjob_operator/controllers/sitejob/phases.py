@@ -6,8 +6,9 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
-from fedjob.api.v1alpha1.reasons import CUT_OFF, CUT_OFF_MESSAGE
+from fedjob.api.v1alpha1.reasons import CUT_OFF, CUT_OFF_MESSAGE, STOPPING
 from fedjob.trust.approvals.register import Register
+from fedjob.trust.approvals.stored import StoredJob
 from fedjob.trust.policy.budgets import Quote
 
 from ... import names
@@ -25,23 +26,35 @@ _CHARGE_SECONDS: Final = 1.0  # until the next attempt at a charge
 
 def plan_unreadable(seen: ObservedSite, refusal: State, now: datetime) -> Plan:
     """Return the plan if this version does not know a field of the SiteJob or of the SitePolicy: no run starts."""
-    if _may_keep_running(seen):
+    if _may_keep_running(seen, now):
         return NOTHING  # an upgrade installs the new definitions before the new operator
     return plan_unaccepted(seen, refusal, now)
 
 
-def _may_keep_running(seen: ObservedSite) -> bool:
+def _may_keep_running(seen: ObservedSite, now: datetime) -> bool:
     """Return whether an accepted run goes on, judging by the few fields that every version has."""
     spec = seen.site_job["spec"]
     site_is_suspended = seen.policy is not None and seen.policy["spec"].get("suspend")
     if spec.get("suspend") or site_is_suspended:
         return False
-    if condition(seen.site_job, "Accepted")[0] != TRUE:
+    if condition(seen.site_job, "Accepted")[0] != TRUE or _has_lost_consent(seen, now):
         return False
     script = script_run.recall(seen)
     if not any(job.run == script.run and not job.finished for job in seen.jobs):
         return False
     return script.attempt == (spec.get("job") or {}).get("attempt")
+
+
+def _has_lost_consent(seen: ObservedSite, now: datetime) -> bool:
+    """Return whether a person has denied the job, or the study approval under which it was accepted has ended."""
+    decided = seen.site_job["spec"].get("approval") or {}
+    if decided.get("decision") == "Denied":
+        return True
+    study = StoredJob(seen.site_job).study_approval
+    if study is None:
+        return False
+    approval = seen.studies.find(study) if seen.studies else None
+    return approval is None or approval.find_state(now) != "Approved"
 
 
 def plan_uncounted(seen: ObservedSite, waiting: State, counting: Register, now: datetime) -> Plan:
@@ -53,8 +66,12 @@ def plan_uncounted(seen: ObservedSite, waiting: State, counting: Register, now: 
 
 def plan_unaccepted(seen: ObservedSite, accepted: State, now: datetime) -> Plan:
     """Return the plan for an assignment that the site has not accepted. accepted: the condition that says why."""
-    stopped = _stop_pods(seen, script_run.halt(seen, NOT_STARTED), accepted, now)
-    return replace(stopped, must_delete=bool(stopped.delete))
+    may_run = bool(client_jobs.delete_active(seen)) or any(pod.live for pod in seen.pods)
+    running = State(FALSE, STOPPING) if may_run else NOT_STARTED
+    stopped = _stop_pods(seen, script_run.halt(seen, running), accepted, now)
+    if stopped.delete:
+        return replace(stopped, must_delete=True)  # no other write may fail before the deletion
+    return replace(stopped, apply=client_jobs.close_network(seen))
 
 
 def plan_suspended(context: Context) -> Plan:

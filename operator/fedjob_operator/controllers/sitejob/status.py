@@ -14,7 +14,17 @@ from .script_run import SiteStep
 
 _BAD_WHEN_TRUE: Final = frozenset({"Finished"})
 _QUIET: Final = frozenset(
-    {"Accepted", "FetchingBase", "NotStarted", "NotFinished", "Pending", "Suspended", "Finished", "Succeeded"}
+    {
+        "Accepted",
+        "FetchingBase",
+        "NotStarted",
+        "NotFinished",
+        "Pending",
+        "Stopping",
+        "Suspended",
+        "Finished",
+        "Succeeded",
+    }
 )
 
 

@@ -589,6 +589,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
     ),
 }
 
+STOPPING: Final = "Stopping"
 CUT_OFF: Final = "ScriptCutOff"
 CUT_OFF_MESSAGE: Final = "the script was stopped a minute after the job completed, so its outputs may be incomplete"
 
@@ -641,6 +642,7 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "BatchJobs": Reason("The site runs each task as a batch job. The message has its time in the queue."),
             "NotStarted": Reason("The script has no pod yet."),
+            STOPPING: Reason("The site no longer accepts the job, and waits for the script's pods to end."),
             "Pending": Reason("The script's pod is starting."),
             "FetchingBase": Reason("The site downloads the job's base model, or verifies the one that it has."),
             "NoRoomForBase": Reason(

@@ -14,7 +14,7 @@ from ...base.terminal import say
 from ...base.text.formatting import seconds_text
 from ...base.text.sanitize import one_line
 from ...cluster.errors import EXIT_CLUSTER, EXIT_TIMEOUT, ApiFailure, ClusterError, Unreachable
-from ...cluster.sites.site import Site, await_verdict, enforce_denial, find_job, record
+from ...cluster.sites.site import Site, await_stop, await_verdict, enforce_denial, find_job, record, reread_job
 from ...trust.approvals import answers
 from ...trust.approvals.review import Review, Summary, summarize
 from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, State
@@ -175,8 +175,13 @@ async def _record_and_wait(
 
 
 async def _await_operator(site: Site, job: StoredJob, seconds: int) -> StoredJob | None:
+    """Return a SiteJob once the operator has judged it and ended a script that may not run, or after a wait."""
     try:
-        return await await_verdict(site, job, seconds)
+        judged = await await_verdict(site, job, seconds)
+        if judged is None or not judged.is_stopping:
+            return judged
+        await await_stop(site, seconds, judged.name)
+        return await reread_job(site, judged)
     except (ApiFailure, Unreachable):
         return job  # the decision stands, which an error would hide
 
@@ -186,7 +191,7 @@ async def _enforce(site: Site, job: StoredJob) -> None:
     if remedy:
         say(f"warning: the job still runs, and can send results; to end it, {remedy}", err=True)
     elif remedy is not None:
-        say("stopping the job's script without the site's operator; it ends within its grace period", err=True)
+        say("stopping the job's script without the site's operator", err=True)
 
 
 def _report(request: Request, outcome: Outcome) -> int:
@@ -223,8 +228,10 @@ def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
         return f"the site's operator has not answered within {waited}; check that it runs", EXIT_TIMEOUT
 
     message = one_line(state.message, _MOST_MESSAGE_BYTES)
+    if outcome.decision == "Denied" and state.is_stopping:
+        return deciding_studies.explain_unfinished_stop(request, [outcome.job]), EXIT_TIMEOUT
     if outcome.decision == "Denied" and state.reason == DENIED:
-        action = "stops the job's script" if outcome.was_running else "refuses the job"
+        action = "has stopped the job's script" if outcome.was_running else "refuses the job"
         return f"the site's operator {action}, and tells the hub: {message}", 0
     if summary.digest != outcome.digest:
         again = request.place.write_command("approvals", summary.site_job)

@@ -6,7 +6,7 @@ from ...base.terminal import say
 from ...base.text.formatting import names_text, plural, seconds_text
 from ...cluster.errors import EXIT_TIMEOUT
 from ...cluster.sites import studies
-from ...cluster.sites.site import Site, await_verdict, find_job
+from ...cluster.sites.site import Site, await_stop, await_verdict, find_job
 from ...trust.approvals.proposal import Terms
 from ...trust.approvals.review import Review
 from ...trust.approvals.stored import StoredJob
@@ -73,7 +73,8 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
             "withdrawn",
         )
 
-    async def work(site: Site) -> bool:
+    async def work(site: Site) -> str:
+        """Return why a script of the study may still run, "" if none does."""
         is_recorded = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
         done = (
             f"withdrew {terms.id} and any other version of the study"
@@ -87,14 +88,25 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
             say(f"warning: the study's jobs may still run, and send results; to end them, {remedy}", err=True)
         elif remedy is not None:
             say("stopping the study's scripts without the site's operator", err=True)
-        return remedy is None or not await studies.await_withdrawal(site, request.timeout_seconds)
+        if remedy is not None and await studies.await_withdrawal(site, request.timeout_seconds):
+            return "the site's operator has not answered; check that it runs"
+        stopping = await await_stop(site, request.timeout_seconds)
+        return explain_unfinished_stop(request, [job.job for job in stopping]) if stopping else ""
 
-    if not request.place.run(work, decides=True):
-        say("the site's operator has not answered; check that it runs", err=True)
+    if problem := request.place.run(work, decides=True):
+        say(problem, err=True)
         return EXIT_TIMEOUT
     proviso = "an update that a script was sending may still arrive, and the audit log lists it"
-    say(f"the site's operator has applied the withdrawal; {proviso}", err=True)
+    say(f"the site's operator has applied the withdrawal, and no script of the study runs; {proviso}", err=True)
     return 0
+
+
+def explain_unfinished_stop(request: Request, jobs: list[str]) -> str:
+    """Return the message for jobs whose pods have outlasted the command's wait."""
+    return (
+        f"the site's operator is still stopping {names_text(jobs)} after {seconds_text(request.timeout_seconds)}; "
+        "a node may be pulling an image or may not respond, so repeat this command to check again"
+    )
 
 
 def _show(request: Request, shown: Review, command: str) -> None:

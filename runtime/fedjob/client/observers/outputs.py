@@ -24,7 +24,7 @@ from ...model.receipt import Receipt
 from ...model.task_kinds import TRAIN
 from ...telemetry import site_record
 from ...telemetry.records import Table, from_json
-from ...telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, SiteRecord
+from ...telemetry.site_record import MODEL_FILE, REASONS, RECORD_BYTES, RECORD_FILE, STATE_RECORD_FILE, SiteRecord
 from ...telemetry.table_csv import TABLES_FILE, write_csv
 from ...transport.objects import disk_space, model_files
 from ...transport.wire import wire_pb2 as wire
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("fedjob")
 _EARLIER_FILE = "earlier.safetensors"  # the final model of a job that then got more rounds
-_OWN_FILE = "site-record.json"  # beside the state, if the site has no folder for outputs
 _STDERR = 2  # whatever the script has done to `sys.stderr`
 
 
@@ -52,7 +51,8 @@ class Outputs(Observer):
 
     def __init__(self, config: SiteConfig, where: SiteOutputs, line: Gate, end: Callable[[], wire.End | None]) -> None:
         self._config, self._where, self._line, self._end = config, where, line, end
-        self._path, self._process = where.folder / RECORD_FILE if where.folder else config.work / _OWN_FILE, os.getpid()
+        self._path = where.folder / RECORD_FILE if where.folder else config.work / STATE_RECORD_FILE
+        self._process = os.getpid()
         self._lock = threading.RLock()
         self._offered = self._stored = self._past_last_round = self._complained = self._concluded = False
         known = self._saved().at_least(site_record.of_json(where.record))

@@ -152,6 +152,17 @@ async def await_verdict(site: Site, job: StoredJob, seconds: float) -> StoredJob
     return current
 
 
+async def await_stop(site: Site, seconds: float, name: str | None = None) -> list[StoredJob]:
+    """Wait for the scripts that the operator is stopping, or for that of one SiteJob. Return those that may still run."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + seconds
+    while True:
+        stopping = [job async for job in site.list_jobs(name) if job.is_stopping]
+        if not stopping or loop.time() >= deadline:
+            return stopping
+        await asyncio.sleep(_POLL_SECONDS)
+
+
 async def enforce_denial(site: Site, job: StoredJob) -> str | None:
     """Stop the script of a job whose denial the operator has not applied.
 

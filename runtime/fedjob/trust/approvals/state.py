@@ -46,6 +46,7 @@ class State:
     rule: str | None
     decided: Decided | None
     is_running: bool
+    is_stopping: bool
     has_ended: bool
 
     @property
@@ -111,6 +112,7 @@ def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         rule=undecided.rule.name if undecided.rule else None,
         decided=read_decision(job),
         is_running=job.condition("Running").get("status") == "True",
+        is_stopping=job.is_stopping,
         has_ended=job.has_ended,
     )
 

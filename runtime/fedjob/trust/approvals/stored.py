@@ -20,6 +20,7 @@ from ...api.v1alpha1.names import (
     SITE_LABEL,
     UID_LABEL,
 )
+from ...api.v1alpha1.reasons import STOPPING
 from ...api.v1alpha1.site_job import Approval
 from ...base.text.sanitize import one_line
 from ...jobfile.errors import dotted
@@ -119,6 +120,11 @@ class StoredJob:
             return True
         is_of_this_attempt = self.status.get("attempt") == self.raw["spec"]["job"]["attempt"]
         return is_of_this_attempt and self.condition("Finished").get("status") == "True"
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the site no longer accepts the job, but its script may not have ended yet."""
+        return self.condition("Running").get("reason") == STOPPING
 
     def condition(self, kind: str) -> Raw:
         """Return a condition of the status, empty if it is missing."""

@@ -262,6 +262,23 @@ class Kubelet:
                 with contextlib.suppress(AssertionError):
                     self.kube.call("DELETE", names.POD.path(self.namespace, pod["metadata"]["name"]), body)
 
+    @contextlib.contextmanager
+    def burying(self) -> Iterator[None]:
+        """Keep removing deleted pods inside the block, for a command that waits for their end."""
+        is_done = threading.Event()
+
+        def keep_burying() -> None:
+            while not is_done.wait(0.2):
+                self.bury()
+
+        thread = threading.Thread(target=keep_burying)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_done.set()
+            thread.join()
+
 
 @pytest.fixture
 def kubelet(admin: Kube, namespace: str) -> Kubelet:

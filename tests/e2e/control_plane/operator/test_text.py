@@ -43,7 +43,7 @@ def test_commands_variables_and_files_reach_a_pod_as_they_were_written(
         for variable in container["env"]:
             seen[variable["name"]] = read(variable.get("value", ""), seen)
         assert {name: seen[name] for name in ENV} == ENV
-        assert [read(word, seen) for word in container["command"][4:]] == ["python", "train.py", ODD, ""]
+        assert [read(word, seen) for word in container["command"][8:]] == ["python", "train.py", ODD, ""]
         (volume,) = [v["configMap"] for v in pod["spec"]["volumes"] if v["name"] == "trainer"]
         data = admin.get(names.CONFIG_MAP, namespace, volume["name"])["data"]
         assert {item["path"]: data[item["key"]] for item in volume["items"]} == FILES

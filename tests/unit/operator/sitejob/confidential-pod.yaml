@@ -10,7 +10,7 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
-  terminationGracePeriodSeconds: 30
+  terminationGracePeriodSeconds: 2
   securityContext:
     runAsUser: 65532
     runAsGroup: 65532

@@ -155,7 +155,7 @@ def test_a_running_script_loses_its_pods_with_the_acceptance(
     world.settle()
     assert scripts(world) == []
     assert accepted(world) == {says}
-    assert ("Running", "False", "NotStarted") in conditions(world)
+    assert ("Running", "False", "Stopping") in conditions(world)
     world.now += timedelta(hours=1)
     world.settle()
     assert scripts(world) == [], "and none starts while the word stands"

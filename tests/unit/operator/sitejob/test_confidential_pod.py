@@ -37,7 +37,7 @@ def pod() -> object:
     at = client.ClientContext(owner, SiteJobSpec.model_validate(SPEC), settings, policy(), policy().data[0])
     template = client.job(at, 1).manifest["spec"]["template"]
     del template["spec"]["containers"][0]["env"]
-    del template["spec"]["containers"][0]["command"][:4]  # fedjob.training.launch
+    del template["spec"]["containers"][0]["command"][:8]  # the init process, and fedjob.training.launch
     return {"apiVersion": "v1", "kind": "Pod", **template}
 
 

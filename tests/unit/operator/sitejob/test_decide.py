@@ -10,6 +10,7 @@ import pytest
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.telemetry.site_record import SiteRecord
+from fedjob.trust.approvals.register import Register, StudyApproval, Withdrawal
 from fedjob.trust.policy.approval import assignment_digest
 from fedjob.trust.security.spiffe import Identity, spiffe
 from fedjob_operator import names
@@ -436,7 +437,7 @@ def test_without_acceptance_running_jobs_are_deleted(policy: Any, accepted: tupl
     assert plan.delete == (Delete("Job", "n", "c4", "uid-c4"),)
     assert (plan.create, plan.apply, plan.issue) == ((), (), ())
     assert conditions(plan)["Accepted"] == accepted
-    assert conditions(plan)["Running"] == ("False", "NotStarted")
+    assert conditions(plan)["Running"] == ("False", "Stopping")
 
 
 NEWER = "Extra inputs are not permitted"
@@ -472,7 +473,21 @@ def test_nothing_runs_with_a_field_that_this_version_does_not_know(
     accepted = plan.status["conditions"][0]
     assert (accepted["type"], accepted["status"], accepted["reason"]) == ("Accepted", "False", "Refused")
     assert accepted["message"].startswith(f"cannot evaluate the {why}")
-    assert conditions(plan)["Running"] == ("False", "NotStarted")
+    assert conditions(plan)["Running"] == ("False", "Stopping")
+
+
+def test_an_unknown_field_does_not_hide_a_denial_or_a_withdrawal() -> None:
+    accepted, newer = told(Accepted=("True", "Accepted")), {"spec": {**POLICY["spec"], "novelty": 1}}
+    denied = site_job(accepted)
+    denied["spec"]["approval"] = {"decision": "Denied", "digest": "0" * 64}
+    assert look(denied, RUNNING, alive(ready=True), policy=newer).delete
+
+    of_study = site_job({**accepted, "decidedBy": {"study": "study-1"}})
+    terms = {"by": None, "submitter": None, "issuer": None, "template": {}, "title": "", "digest": "", "max_jobs": 2}
+    approval = StudyApproval(id="study-1", time=END, until=LATER + timedelta(days=1), **terms)
+    withdrawn = approval.model_copy(update={"withdrawal": Withdrawal(time=END, by=None, reason="")})
+    assert not look(of_study, RUNNING, policy=newer, studies=Register((approval,))).delete
+    assert look(of_study, RUNNING, policy=newer, studies=Register((withdrawn,))).delete
 
 
 def test_an_accepted_run_survives_a_field_that_this_version_does_not_know() -> None:

@@ -1,4 +1,4 @@
-"""An image without a shell runs its command directly, from the second run on."""
+"""An image without a shell starts its command without one, from the second run on."""
 
 from datetime import timedelta
 
@@ -15,4 +15,4 @@ def test_only_the_run_after_a_missing_shell_gets_the_plain_command(world):
     world.now += timedelta(seconds=40)
     world.settle()
     first, second = (job["spec"]["template"]["spec"]["containers"][0]["command"] for job in world.jobs(CLIENT))
-    assert (first[0], second) == ("/bin/sh", COMMAND)
+    assert (first[0], second[0], second[4:]) == ("/bin/sh", "python3", COMMAND)

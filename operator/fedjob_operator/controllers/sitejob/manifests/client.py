@@ -62,7 +62,7 @@ from ...common.manifests.pod import (
 )
 from ..mirrors import mirrored
 from ..restrictions import digest as restrictions_digest
-from . import base_model, outputs, ownership, script_log, state
+from . import base_model, outputs, ownership, script_log, state, stopping
 
 _MIG = re.compile(r"^nvidia\.com/mig-.*")  # a part of a GPU, such as nvidia.com/mig-1g.5gb
 _SHARED_MEMORY = "1Gi"  # /dev/shm without a memory limit: PyTorch's data loaders pass batches through it
@@ -236,6 +236,7 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     made = pod([_container(at, job_name, image)], _volumes(at, key_mode), at.settings) | {"securityContext": user}
     if is_sent(at.policy, at.spec.privacy):
         made = script_log.added_to(made, at.spec.trainer.nodes)
+    made = stopping.add_init_process(made, at.policy, lacks_shell=at.lacks_shell)
     if secret and secret not in at.settings.image_pull_secrets:
         made["imagePullSecrets"] = [*made.get("imagePullSecrets", ()), {"name": secret}]
     if at.spec.base is not None:

@@ -66,9 +66,12 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
         entries = map(json.loads, site.run("audit", "show", "-o", "json", token=ADMIN).stdout.splitlines())
         return {each["job"] for each in entries if each["event"] == "end"} - {"third"}
 
-    site.run("deny", study, "--reason=no consent", "--yes", PATIENT)
+    withdrawal = "deny", study, "--reason=no consent", "--yes"
+    assert "stopping" in site.run(*withdrawal, "--timeout=1s", code=4).stderr  # no kubelet ends the pods yet
+    with site.kubelet.burying():
+        assert "no script of the study runs" in site.run(*withdrawal, PATIENT).stderr
+    assert not site.kubelet.pods(CLIENT)
     assert "(withdrawn study, " in site.run("approvals").stdout
-    until("the pods to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
     until("the log to have their ends", lambda: list_ended() == {"first", "second"})
     last, _ = json.loads(site.run("approvals", "--history", "first", "-o", "json").stdout)["records"]
     assert (last["decision"], last["by"], last["reason"]) == ("Withdrawn", "limited", "no consent")
