@@ -69,7 +69,7 @@ def _check_installation() -> None:
     require_posix()
     for package in ("typer", "rich"):  # the images leave them out
         if find_spec(package) is None:
-            raise ConfigError(f"the fedjob command needs the package {package}: pip install 'fedjob[local]'")
+            raise ConfigError(f"the fedjob command needs the package {package}: pip install fedjob")
 
 
 def _leave(*_: object) -> NoReturn:

@@ -87,9 +87,9 @@ def require_packages(caller: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as e:
-        if e.name not in _PACKAGES:
+        package = _PACKAGES.get(str(e.name).partition(".")[0])
+        if package is None:
             raise
-        package = _PACKAGES[e.name]
         raise ConfigError(
             f"{caller} needs the package {package}; install fedjob[tables], or add {package} to the requirements of "
             "the job's image"
