@@ -1,4 +1,4 @@
-"""Masks, noise, trees and regression work between a release that has them and today's code, whichever runs the server."""
+"""Masks, noise, trees and regression work between the last release and today's code, whichever runs the server."""
 
 import json
 import shutil
@@ -14,18 +14,12 @@ pytestmark = pytest.mark.integration
 SERVERS = ["today", "release"]
 # The sites whose version is not the server's. With one of them, the masks of both versions must cancel.
 OTHER_SITES = ["a", pytest.param("abc", marks=pytest.mark.nightly)]
-EARLIER = [pytest.param(each, marks=pytest.mark.nightly) for each in (releases.V0_4, releases.V0_3)]
-
-
-@pytest.fixture(scope="module", params=[releases.LATEST, *EARLIER])
-def release(request):
-    return request.param
 
 
 @pytest.fixture(scope="module")
-def run_mixed(release, tmp_path_factory):
+def run_mixed(tmp_path_factory):
     """Return a function that runs a job file with some sites at the other version, and returns the run's folder."""
-    sources = {"today": releases.ROOT, "release": releases.unpack(release, tmp_path_factory.mktemp("release"))}
+    sources = {"today": releases.ROOT, "release": releases.unpack(releases.LATEST, tmp_path_factory.mktemp("release"))}
 
     @cache
     def run(job_file, server, other_sites):
@@ -60,7 +54,6 @@ def test_the_model_does_not_depend_on_the_version_of_the_sites(job_file, server,
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [releases.LATEST, releases.V0_4], indirect=True)
 @pytest.mark.parametrize("server", SERVERS)
 def test_a_masked_regression_does_not_depend_on_the_version_of_a_site(server, run_mixed):
     mixed, uniform = (run_mixed("regression.yaml", server, other_sites) for other_sites in ("a", ""))

@@ -32,7 +32,7 @@ PATIENCE_SECONDS = 60.0 * SCALE  # reached only on failure
 MODEL = {"w": np.ones(1000, np.float32)}
 VALID = [
     b"",
-    wire.Upward(hello=wire.Hello(attempt=1)).SerializeToString(),
+    wire.Upward(hello=wire.Hello(attempt=1, version="9.0")).SerializeToString(),
     wire.Frame(announce=wire.Announce(key=wire.Key(kind="Train", round=1), attempt=1)).SerializeToString(),
 ]
 METHODS = {"Attend": "stream_stream", "Fetch": "unary_stream", "Submit": "stream_stream"}

@@ -54,7 +54,7 @@ ALLOWED = (
     "run/state/round-000001/", "run/state/recycled/", "run/state/job.json", "run/state/model", "run/metrics.jsonl",
     "run/state/warnings.json", "run/state/.warnings.json", "run/state/deltas/", "run/state/deliveries.json",
 )  # fmt: skip
-HELLO = wire.Upward(hello=wire.Hello(attempt=1, version="1"))
+HELLO = wire.Upward(hello=wire.Hello(attempt=1, version="9.0"))
 FRAMES = st.one_of(
     st.sampled_from([ANNOUNCE, CHUNK, SEAL]), *map(altered, [ANNOUNCE, CHUNK, SEAL]), made_up(wire.Frame.DESCRIPTOR)
 )

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from harness import releases
 from harness.policies import RULE
 
 pytestmark = pytest.mark.timeout(400)
@@ -259,36 +258,3 @@ def test_a_site_whose_disk_is_full_goes_on_plain_until_there_is_room_again(run, 
     assert far.job.seen("seen") == [NONE, ONLY_UP, {**NONE, "down": True}, ONLY_UP, BOTH]
     assert far.log("a").count("No space left on device") == 1
     assert not [*small_disk.glob("delta-base.*"), *small_disk.glob("incoming.*")]
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("older", ["server", "site"])
-def test_a_peer_from_before_deltas_gets_plain_chunks(run, tmp_path, monkeypatch, older):
-    expected = run(variables={"NEAR": "1"}).model[-(18 << 20) :]
-    (tmp_path / "old").mkdir()
-    old = str(releases.unpack(releases.V0_3, tmp_path / "old") / "runtime")
-    now = str(releases.ROOT / "runtime")
-    monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
-    far = run(variables={"PYTHONPATH": old if older == "site" else now}, model={})
-    assert far.model.endswith(expected)
-    assert not any(each["up"] or each["down"] for each in far.job.seen("seen"))
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("latency", [0.02, pytest.param(0, marks=pytest.mark.nightly)])
-@pytest.mark.parametrize("older", ["server", "site"])
-def test_a_peer_without_streams_of_ranges_keeps_its_deltas(run, tmp_path, monkeypatch, older, latency):
-    (tmp_path / "old").mkdir()
-    old = str(releases.unpack(releases.V0_4, tmp_path / "old") / "runtime")
-    now = str(releases.ROOT / "runtime")
-    monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
-    hooks = f"""
-LINE = ({latency},)
-
-def before_send(number, sent=[]):
-    assert not sent or all(np.array_equal(model.params[name], value) for name, value in sent[-1].items())
-    sent.append(params)
-"""
-    far = run(hooks, rounds=3, sites="a", variables={"PYTHONPATH": old if older == "site" else now})
-    last = far.job.seen("seen")[-1]
-    assert last["up"] == last["down"] == bool(latency)

@@ -74,14 +74,13 @@ def test_kills_in_the_middle_of_transfers_change_no_byte(new_job, far, until):
     assert run.model == job.run().model
 
 
-@pytest.mark.rotate(3)
-@pytest.mark.parametrize("release", releases.RELEASES)
 @pytest.mark.parametrize("older", ["server", "site"])
-def test_an_earlier_release_keeps_to_its_streams(new_job, far, tmp_path, monkeypatch, release, older):
+def test_the_last_release_makes_the_same_model_on_a_far_link(new_job, far, tmp_path, monkeypatch, older):
     expected = new_job(f"SIZE = 10{SCRIPT}", "abc", workflow=ROUNDS).run().model[-(20 << 20) :]
     (tmp_path / "old").mkdir()
     old, now = (
-        str(tree / "runtime") for tree in (releases.unpack(release, tmp_path / "old"), Path(__file__).parents[2])
+        str(tree / "runtime")
+        for tree in (releases.unpack(releases.LATEST, tmp_path / "old"), Path(__file__).parents[2])
     )
     paths = {"a": old if older == "site" else now, "b": now, "c": now}
     sites = [{"name": name, "env": [{"name": "PYTHONPATH", "value": path}]} for name, path in paths.items()]

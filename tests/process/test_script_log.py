@@ -22,7 +22,6 @@ from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.transport.wire.channel import Channel
 from fedjob.trust.audit import chain
 from fedjob.trust.security import certificates
-from harness import releases
 from harness.patience import PATIENCE_SECONDS, SCALE, wait_until
 from harness.script_log import SEND, client_of
 
@@ -147,19 +146,6 @@ def test_the_server_bounds_a_client_that_ignores_the_limits(host: Callable[..., 
     assert (texts(hosted, "a"), hosted.job.lines("a/out")) == (["up"], ["up", "TOO LATE"])
     assert all(text.isprintable() and len(text.encode()) <= limits.SCRIPT_LOG_LINE.value for text in texts(hosted, "b"))
     assert 0 < (hosted.folder / SCRIPT_LOGS_FILE).stat().st_size < 8 * limits.SCRIPT_LOG_BURST.value
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("earlier", ["image", "server"])
-def test_a_job_with_an_earlier_release_trains_without_a_log(
-    host: Callable[..., Hosted], tmp_path: Path, earlier: str
-) -> None:
-    old = {"PYTHONPATH": str(releases.unpack("20a10a60", tmp_path / "old") / "runtime")}
-    hosted = host(["a"], workflow={"rounds": 1}, environment=old if earlier == "server" else {})
-    wait_until(lambda: "listening on port" in hosted.log("server"))
-    assert (ends(start(hosted, "a", TRAINS, **old if earlier == "image" else {})), hosted.wait()) == (0, 0)
-    assert (hosted.job.lines("a/out"), stored(hosted, "a")) == (["after the loop"], [])
-    assert "WARNING" not in hosted.log("server")
 
 
 @pytest.mark.nightly

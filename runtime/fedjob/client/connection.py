@@ -6,6 +6,7 @@ directly between the wire and their memory. The parts in `link` share one lock, 
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 import time
@@ -15,11 +16,12 @@ from typing import TypeVar
 
 from ..api.config import is_relayed
 from ..api.limits import QUEUED_PACKETS
-from ..errors import FedJobError, LocalProtocolError, ReceiveTimeout, ended
+from ..errors import FedJobError, LocalProtocolError, ReceiveTimeout, RemoteProtocolError, TransportError, ended
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
 from ..transport.wire import wire_pb2 as wire
-from ..transport.wire.channel import hello
+from ..transport.wire.channel import hello, say_final
+from ..transport.wire.versions import UNSUPPORTED_VERSION, explain_unsupported_server
 from ..trust.security.certificates import Credentials
 from .link.changes import Changes
 from .link.control_stream import ControlStream
@@ -31,7 +33,6 @@ from .link.log_sender import LogSender
 from .link.outage import JobOver, Outage
 from .link.site_deltas import SiteDeltas
 from .link.uploader import Uploader
-from .link.validation import protocol_of
 
 __all__ = ["JobOver", "ServerConnection", "Take"]
 
@@ -246,7 +247,7 @@ class ServerConnection:
             self._uploader.accept_receipt(event.held_receipt)
 
         if event.HasField("welcome"):
-            protocol_of(event.welcome)
+            self._check_server(event.welcome)
             self._logs.flush()
             self._changes.notify_all()
         elif event.HasField("logged"):
@@ -257,6 +258,16 @@ class ServerConnection:
             self._changes.notify_all()
         else:
             self._put_in_inbox(event)
+
+    def _check_server(self, welcome: wire.Welcome) -> None:
+        """Raise RemoteProtocolError if the server's release is not supported, after departing from its job."""
+        why = explain_unsupported_server(welcome)
+        if why is None:
+            return
+        # The site may withhold the script's error, but this text has only the two versions.
+        with contextlib.suppress(TransportError):
+            say_final(self._endpoint.channel, self._attempt, UNSUPPORTED_VERSION, why)
+        raise RemoteProtocolError(why)
 
     def _put_in_inbox(self, event: wire.Downward) -> None:
         parts = event.task.parts or event.relayed.parts

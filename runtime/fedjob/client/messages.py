@@ -374,7 +374,8 @@ def _count_tested(meta: Mapping[str, Any]) -> float:
 
 def sendable_meta(model: FLModel, config: SiteConfig) -> dict[str, Any]:
     """Return the meta of a result as it travels. Raises TypeError or ValueError."""
-    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes  # as in fedjob 0.1
+    # FedAvg reads none of the script's other entries.
+    notes = values.sendable_notes if config.workflow["type"] == "FedAvg" else values.notes
     return dict(notes(model.meta))
 
 
@@ -436,14 +437,13 @@ def _leaving(
 ) -> tuple[Encoder, Update]:
     """Return the script's params as they leave the site; see `filters.passed`. Raises LocalProtocolError."""
     received = open_base(config, model_digest(task)) if config.params_type == ParamsType.DIFF else None
-    exact = buffers if task.exact_buffers else frozenset()
     if config.min_sites > 1 and task.key.kind == TRAIN.name:
         params, _ = passed(params, kind, open_base(config, model_digest(task)), [UnchangedIntegers()])
     if received and quantization.applies(task, config):
-        sent, update = quantization.quantized(task, params, kind, received, config, exact)
+        sent, update = quantization.quantized(task, params, kind, received, config, buffers)
     else:
         way = stages(config.filters, config.wire_dtype, differs=received is not None)
-        sent, update = passed(params, kind, received, way, exact)
+        sent, update = passed(params, kind, received, way, buffers)
     # Under masks or filters, not even a tensor's name may be new.
     checked = kind == ParamsType.FULL or config.masking or config.filters
     if received and checked and (unlike := mismatch(received.layout, sent.layout, update.kind)):

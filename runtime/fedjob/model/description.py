@@ -8,8 +8,8 @@ and sends it with each task, so that every site compares before it trains. The f
 `fedjob.load` and for the files of PEFT.
 
 A digest is `HASHES|SKETCH`. Equal hashes settle a comparison; otherwise the sketches decide, with a tolerance. A
-quantized tensor has no hashes. Small tensors, integers and the digests of earlier releases have no sketch. JSON has the
-two under separate keys, so that earlier releases still read the hashes.
+quantized tensor has no hashes. Small tensors and integers have no sketch, and a stored digest may lack one. JSON has
+the two under separate keys.
 """
 
 from __future__ import annotations

@@ -51,9 +51,9 @@ class Header:
         return whole if description and len(whole.to_json().encode()) <= limits.ANSWER_TEXT.value else self
 
     def to_dict(self) -> dict[str, Any]:
-        """Return its fields for JSON. Those that an older version lacks are left out unless they are used."""
-        newer = ("held", "received", "description", "clipped", "scores")
-        return {name: value for name, value in vars(self).items() if value or name not in newer}
+        """Return its fields for JSON. Optional ones are left out unless they are used."""
+        optional = ("held", "received", "description", "clipped", "scores")
+        return {name: value for name, value in vars(self).items() if value or name not in optional}
 
     def to_json(self) -> str:
         """Serialize the header; NaN and infinity use Python's extension of JSON."""

@@ -15,7 +15,6 @@ from ..telemetry.records import RoundRecord
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS
-from ..tensors.precision import KEEP
 from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, Tree, blocks
 from ..workflows.aggregation import Summed
@@ -45,16 +44,12 @@ def marked(model: Tree, spec: JobSpec, job: Coordinator) -> Tree:
 
 
 def check_round(job: Coordinator, model: Tree | None, record: RoundRecord) -> None:
-    """Warn of clips and of older sites. Raises JobFailed if the model has lost a variance that all sites had."""
+    """Warn of clips. Raises JobFailed if the model has lost a variance that all sites had."""
     _warn_of_clips(job, record)
-    older = job.older_sites()
     updates = job.tasks.results_of(lambda kind: kind.trains)
     if model is None or not (updates := [update for update in updates if "params" in update.parts]):
         return
     buffers, variances = model_buffers.floats(model.layout), model_buffers.variances(model.layout)
-    if older and buffers and job.limits.wire_dtype != KEEP:
-        what = f"buffers such as {min(buffers)!r} are rounded like weights, because {older[0]} has an older fedjob"
-        job.warn("BuffersRounded", f"{what}; upgrade it")
     for spec in model.layout.specs:
         if spec.name in variances:
             _check_variance(job, model, spec, updates)

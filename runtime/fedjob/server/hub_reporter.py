@@ -20,7 +20,6 @@ from urllib.parse import urljoin, urlsplit
 
 from ..api.config import Report
 from ..api.limits import HUB_METRICS, HUB_REPORT, NAME, SENTENCE
-from ..base import earlier_messages
 from ..base.failure import Failure, is_reason
 from ..base.text.sanitize import one_line
 from ..errors import IdentityError
@@ -188,7 +187,7 @@ def put(report: Report, tls: Path, content: bytes, path: str = "") -> object:
 
 
 def _read(said: object) -> HubReply:
-    """Parse a reply. Fields that are invalid, or that an older hub does not send, keep their defaults."""
+    """Parse a reply. Fields that are missing or invalid keep their defaults."""
     found = said if isinstance(said, dict) else {}
     told = _read_departures(found.get("gone"), found.get("goneReasons"))
     named = found.get("revoked")
@@ -198,15 +197,11 @@ def _read(said: object) -> HubReply:
 
 
 def _read_departures(texts: object, reasons: object) -> dict[str, Failure]:
-    """Return why sites have departed. An earlier hub only sends the texts."""
-    if not isinstance(texts, dict):
+    """Return why sites have departed, from a text and a reason for each."""
+    if not (isinstance(texts, dict) and isinstance(reasons, dict)):
         return {}
     departures = {}
     for site, text in texts.items():
-        if not isinstance(text, str):
-            continue
-        if isinstance(reasons, dict) and is_reason(reasons.get(site)):
+        if isinstance(text, str) and is_reason(reasons.get(site)):
             departures[site] = Failure.from_text(one_line(text), reasons[site])
-        else:
-            departures[site] = earlier_messages.read_failure(one_line(text))
     return departures

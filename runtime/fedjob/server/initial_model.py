@@ -100,7 +100,7 @@ def _not_at_sites(config: ServerConfig, coordinator: Coordinator, initial: Tenso
     except JobFailed as e:
         if e.reason != "QuorumNotMet":
             raise
-        return model  # older sites decline
+        return model  # no site describes its module, so none is known to have these tensors
     theirs = coordinator.described.description
     same = (held & theirs.frozen.keys()) - set(own.unlike_tensors(theirs))
     return precision.without(model, same | replaced(initial.layout.by_name)) if same else model
@@ -129,7 +129,7 @@ def _adopt_dtypes(config: ServerConfig, coordinator: Coordinator, model: Tree) -
 
 
 def _ask_for_dtypes(config: ServerConfig, coordinator: Coordinator) -> object:
-    """Return the list of a site that trains in the first round; None if it has none, as with an older site."""
+    """Return the list of a site that trains in the first round; None if no such site sends one."""
     workflow = config.job.spec.workflow
     sites = sample(coordinator.clients, workflow.clients_per_round, workflow.seed, 0)
     question = replace(Offer(), meta={DESCRIBE: True, script_dtypes.DTYPES: True})

@@ -66,9 +66,11 @@ class JobService(Transfers):
                 self._script_logs.take(site, first.script_log)
             return
         hello = _expect_hello(first)
-        protocol = _negotiate_protocol(site, hello)
+        if why := versions.explain_unsupported_client(hello):
+            self._sites.reject_unsupported(site, hello.attempt, why)
+            raise Refused(why)
         outbox: _Outbox = asyncio.Queue()
-        push = self._connect(site, hello, protocol, outbox)
+        push = self._connect(site, hello, outbox)
 
         taken = _Taken()
         held = HeldReceipt(outbox.put_nowait)
@@ -94,22 +96,19 @@ class JobService(Transfers):
             self._sites.disconnect(site, push, renews=renews)
             self._logged.tell_dropped(site)
 
-    def _connect(self, site: str, hello: wire.Hello, protocol: int, outbox: _Outbox) -> Push:
+    def _connect(self, site: str, hello: wire.Hello, outbox: _Outbox) -> Push:
         """Welcome a site and register its control stream; return how any thread sends a message on it."""
         loop = asyncio.get_running_loop()
 
         def send(event: wire.Downward) -> None:
-            if _is_understood(event, protocol):
-                loop.call_soon_threadsafe(self._queue, site, outbox, event)
+            loop.call_soon_threadsafe(self._queue, site, outbox, event)
 
         job = self._sites.job
         push: Push = send
         if hello.attempt == job.attempt:
             push = job.deliveries.stream(site, send, wants=hello.wants_model)
-        push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=protocol)))
-        can_encrypt = protocol >= 4
-        introduction = (hello.introduction or None) if can_encrypt else b""
-        self._sites.connect(site, hello.attempt, push, older=protocol < 3, introduction=introduction)
+        push(wire.Downward(welcome=wire.Welcome(version=__version__, protocol=versions.PROTOCOL)))
+        self._sites.connect(site, hello.attempt, push, hello.introduction)
         if self._script_logs:
             self._script_logs.connected(site, sends=hello.script_log)
         return push
@@ -147,9 +146,7 @@ class JobService(Transfers):
         async for event in events:
             if self._sites.is_revoked(site):  # this task outlives a call whose replies the site does not read
                 break
-            if event.HasField("value"):
-                await self._logged.take(site, wire.Log(values=[event.value]))
-            elif event.HasField("log"):
+            if event.HasField("log"):
                 taken.values = await self._logged.take(site, event.log)
                 taken.warnings = max(taken.warnings, len(event.log.warnings))
                 taken.changed.set()
@@ -206,20 +203,6 @@ def _expect_hello(first: wire.Upward | None) -> wire.Hello:
     if first is None or not first.HasField("hello"):
         raise Refused("invalid control stream: expected hello as its first message")
     return first.hello
-
-
-def _negotiate_protocol(site: str, hello: wire.Hello) -> int:
-    """Return the newest version of the protocol that both sides speak. Raises Refused if there is none."""
-    try:
-        return versions.common(hello.newest_protocol, hello.oldest_protocol, "client", hello.version)
-    except TransportError as e:
-        log.warning("refused %s: %s", site, e, extra={"site": site})
-        raise Refused(str(e)) from None
-
-
-def _is_understood(event: wire.Downward, protocol: int) -> bool:
-    """Return whether a client understands a message. Protocol 1 has neither notes nor tasks from other sites."""
-    return protocol > 1 or not (event.task.key.HasField("sender") or event.task.note)
 
 
 def _schedule_close(outbox: _Outbox, end: wire.End) -> asyncio.TimerHandle:

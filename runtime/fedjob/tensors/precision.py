@@ -105,14 +105,14 @@ def with_own_dtypes(model: Tree, dtypes: Mapping[str, str]) -> Tree:
     return _recast(model, {spec.name: spec.dtype for spec in model.layout.specs}, {**_own(model.layout), **dtypes})
 
 
-def wire_form(master: Tree, limit: str, *, exact_buffers: bool = True) -> Tree:
+def wire_form(master: Tree, limit: str) -> Tree:
     """Return master weights in their wire dtypes; `master` itself if nothing changes.
 
-    limit: see `wire_dtype`. exact_buffers: False for older sites, which round buffers too. Reading the result raises
-    OutOfRange for a value that the wire dtype cannot represent.
+    limit: see `wire_dtype`; it does not apply to buffers. Reading the result raises OutOfRange for a value that
+    the wire dtype cannot represent.
     """
     own = _own(master.layout)
-    exact = model_buffers.floats(master.layout) if exact_buffers and limit != KEEP else ()
+    exact = model_buffers.floats(master.layout) if limit != KEEP else ()
     chosen = {s.name: wire_dtype(own[s.name], s.shape, KEEP if s.name in exact else limit) for s in master.layout.specs}
     narrow = _recast(master, chosen, own)
     if narrow is master:

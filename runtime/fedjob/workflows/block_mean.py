@@ -20,7 +20,6 @@ from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, finite
 
 _LINE_ELEMENTS = 8
 _HELD_BYTES = 3 << 19  # of the sites' blocks, which are then summed before more are read
-_RESOLUTION = {"F32": 2.0**-23, "F16": 2.0**-10, "BF16": 2.0**-7}
 
 
 class Step:
@@ -48,12 +47,7 @@ class Step:
         d = _to_float64(change)
         # A site has measured a buffer anew, so what rounding took from the old one must not return.
         received = _to_float64(rounded(old, self._own.get(spec.name, spec.dtype)))
-        new = np.where(d == 0, w, received + d)
-        sent = self.difference.layout.by_name[spec.name]
-        if spec.name in model_buffers.variances(self.weights.layout) and ITEM_BYTES[sent.dtype] < ITEM_BYTES["F64"]:
-            error = w * _RESOLUTION.get(sent.dtype, 2.0**-2)  # of the difference that an older site has rounded
-            new = np.where((new <= 0) & (new > -2 * error), error / 2, new)
-        return new
+        return np.where(d == 0, w, received + d)
 
 
 @dataclass(frozen=True)

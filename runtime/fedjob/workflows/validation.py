@@ -203,7 +203,8 @@ def check_sealed_result(
 def mismatch(sent: Layout, got: Layout, params_type: str) -> str:
     """Describe the first tensor of a result that does not fit those sent; "" if all do. A difference may be packed.
 
-    The difference of a buffer may have any floating-point dtype, and older sites round a whole buffer.
+    The difference of a buffer may have any floating-point dtype, and a whole buffer a narrower one than was sent,
+    as the script may keep it in the dtype of its weights.
     """
     differs = params_type == ParamsType.DIFF
     expected = int8.expected_layout(sent, got) if differs else sent

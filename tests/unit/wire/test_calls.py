@@ -12,6 +12,7 @@ import pytest
 from fedjob.errors import TransportError
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.transport.wire import frames
+from fedjob.transport.wire import wire_pb2 as wire
 from fedjob.transport.wire.calls import OpenCalls
 from fedjob.transport.wire.channel import Channel
 from fedjob.transport.wire.server import serve
@@ -27,7 +28,10 @@ async def download(fetch, calls, read=list):
     authority = certificates.create_authority("job-1", now=now, lifetime=life)
     own = certificates.issue(authority, authority.server(), now=now, lifetime=life, dns_names=["localhost"])
     site = certificates.issue(authority, authority.site("a"), now=now, lifetime=life)
-    server, port = await serve(SimpleNamespace(fetch=fetch), "127.0.0.1:0", own, calls=calls)
+    service = SimpleNamespace(
+        granted_connections=1, reserve=lambda *_: wire.Grant(), fetch_ranges=fetch, submit_ranges=0
+    )
+    server, port = await serve(service, "127.0.0.1:0", own, calls=calls)
     channel = Channel(f"127.0.0.1:{port}", "localhost", site)
     try:
         async with asyncio.timeout(20):

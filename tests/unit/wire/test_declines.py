@@ -17,16 +17,16 @@ def received(announce):
     return read_decline(read_message(wire.Announce, announce.SerializeToString()))
 
 
-def test_a_failure_arrives_as_data_and_in_the_text_that_earlier_servers_read():
+def test_a_failure_arrives_as_data_and_as_text():
     failure = Failure("BadBatch", "NaN: in a batch", "b")
     why = received(decline(KEY, failure))
     assert (why.reason, why.message, why.cause) == ("Declined", "b: BadBatch: NaN: in a batch", failure)
 
 
-def test_only_the_text_of_an_earlier_site_is_parsed():
+def test_a_text_is_not_parsed():
     text = "b: BadBatch: NaN"
     assert received(decline(KEY, text)).cause is None
-    assert received(wire.Announce(key=KEY, declined=text)).cause == Failure("BadBatch", "NaN", "b")
+    assert received(wire.Announce(key=KEY, declined=text)).cause is None
 
 
 def test_a_long_message_is_cut_and_keeps_its_cause():

@@ -178,7 +178,7 @@ def test_the_client_closes_an_idle_connection_after_every_download(job, monkeypa
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("hangs", [False, True])
-def test_the_two_connections_of_earlier_releases_are_enough(job, hangs):
+def test_a_gateway_that_allows_two_connections_is_enough(job, hangs):
     job.line.most, job.line.hangs = 2, hangs
     job.join()
     job.receive()
@@ -240,9 +240,7 @@ def test_chunk_calls_reach_only_the_callers_own_upload_and_are_bounded(job):
     beyond = wire.Wanted(digest=job.file.digest, stop=job.file.size + 1).SerializeToString()
     one = wire.Wanted(digest=job.file.digest, stop=CHUNK_BYTES).SerializeToString()
     for site, name, message, error in (
-        ("b", "PutChunk", piece, "no such upload"),
-        ("x", "PutChunk", piece, "PERMISSION_DENIED"),
-        ("x", "GetChunk", one, "PERMISSION_DENIED"),
+        ("x", "SubmitRanges", piece, "PERMISSION_DENIED"),
         ("x", "Reserve", b"", "PERMISSION_DENIED"),
         ("b", "SubmitRanges", piece, "no such upload"),
         ("x", "FetchRanges", one, "PERMISSION_DENIED"),

@@ -56,7 +56,7 @@ def test_a_failed_transfer_releases_its_file_without_the_garbage_collector(fault
         try:
             channel = Channel(f"127.0.0.1:{port}", "localhost", site)
             with contextlib.closing(channel), contextlib.suppress(TransportError):
-                await asyncio.to_thread(next, channel.fetch("0" * 64, Range(0, 0, 2 * CHUNK_BYTES)))
+                await asyncio.to_thread(next, channel.fetch_range("0" * 64, Range(0, 0, 2 * CHUNK_BYTES)))
             for _ in range(500):
                 await asyncio.sleep(0.01 if files[0]() else 0)
             assert files[0]() is None

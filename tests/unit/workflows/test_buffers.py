@@ -1,7 +1,5 @@
 """Buffers, frozen tensors and clips in every workflow."""
 
-from functools import partialmethod
-
 import ml_dtypes
 import numpy as np
 import pytest
@@ -12,7 +10,6 @@ import fedjob
 from fedjob import FLModel, JobFailed
 from fedjob.api.v1alpha1.job import Exchange
 from fedjob.api.v1alpha1.workflows.custom import Custom
-from fedjob.server.rounds.site_events import SiteEvents
 from fedjob.testing import Script, run
 from harness.quadratics import workflow
 
@@ -226,15 +223,6 @@ def test_a_negative_variance_fails_a_workflow_that_makes_it_and_warns_of_a_site_
         run(custom, start, shrinking("running_var"))
     sites = {"a": site(lambda _: {"running_var": -np.ones(1)})}
     assert "NegativeVariance" in warnings(run(job("FedAvg", 1, sites), start, sites))
-
-
-def test_an_older_site_gets_rounded_buffers_and_cannot_make_a_variance_negative(monkeypatch):
-    monkeypatch.setattr(SiteEvents, "connect", partialmethod(SiteEvents.connect, older=True))
-    start = {"w": np.zeros(1), "running_var": np.linspace(200, 400, 16, dtype="f4")}
-    sites = {"a": site(lambda _: {"running_var": np.full(16, 0.3, "f4")})}
-    result = run(job("FedAvg", 1, sites), start, sites, exchange=Exchange(**ROUNDED[0]))
-    assert (result.params["running_var"] > 0).all()
-    assert "because a has an older fedjob" in warnings(result)["BuffersRounded"]
 
 
 @pytest.mark.integration

@@ -227,9 +227,11 @@ def test_a_leader_may_get_the_model_from_any_site_that_has_trained_it() -> None:
 
 
 def test_what_a_leader_says_of_others_is_bounded() -> None:
-    led = Message("Lead", 0, meta={"a": "Why: one: two", "z": "Not: asked"})
+    led = Message("Lead", 0, meta={"a": "Why: one: two", "z": "Not: asked", "^reasons": {"a": "Why", "z": "Not"}})
     assert [(why.reason, why.message) for why in leader.refusals(led, "ab").values()] == [("Why", "one: two")]
-    long = leader.refusals(replace(led, meta={"a": ": ".join(["x" * 9999] * 2)}), "a")["a"]
+    long = leader.refusals(replace(led, meta={"a": ": ".join(["x" * 9999] * 2), "^reasons": {"a": "X" * 9999}}), "a")[
+        "a"
+    ]
     assert len(long.reason) <= NAME.value < len(long.message) <= SENTENCE.value
 
 

@@ -132,7 +132,7 @@ CHUNK_CALLS: Final = Limit(
     "Concurrent streams of chunks, per certificate",
     128,
     "calls",
-    "A site of fedjob 0.4 opens one for each chunk in flight; each stream holds one batch of chunks in memory",
+    "Each stream holds one batch of chunks in memory",
     "Further calls fail with Unavailable; the site retries",
 )
 HANDSHAKE_SECONDS: Final = Limit(

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("fedjob")
 PART = "params"  # optimizer state and control variates change too much from round to round
-_WAIT_SECONDS = 0.2  # see `Deltas` in wire.proto
 
 
 @dataclass(frozen=True)
@@ -73,7 +72,7 @@ class SiteDeltas:
             delta_base.delete(config.work)
 
         base = delta_base.find(config.work) if self._codes(link, part.size, upload=False) else None
-        asked = wire.Deltas(is_forced=config.always_deltas, wait_seconds=_WAIT_SECONDS)
+        asked = wire.Deltas(is_forced=config.always_deltas)
         asked.base = base.digest if base else ""
         for piece in download.receive(asked if base else None, partial(self._decode, part.size, base)):
             if is_needed and not self._needs_base(link, part.size):  # a first download shows that within moments

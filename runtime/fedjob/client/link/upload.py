@@ -18,7 +18,7 @@ from ...transport.objects.schedule import Request
 from ...transport.objects.windows import MOST_CHUNKS
 from ...transport.wire import frames
 from ...transport.wire import wire_pb2 as wire
-from ...transport.wire.streams import Event
+from ...transport.wire.streams import Event, submit_method
 from ...transport.wire.transfer import Transfer
 from .site_deltas import UploadDeltas
 
@@ -136,7 +136,7 @@ class Upload:
         """Fill the window, in which a chunk counts as plain until it has been coded. Then seal, if that is due."""
         transfer = self._transfer
         if transfer.is_parallel:
-            find_method = partial(transfer.calls.submit, self._result.announce.upload)
+            find_method = partial(submit_method, self._result.announce.upload)
             assigned = transfer.assign(find_method, transfer.even_chunks, CHUNK_BYTES)
         else:  # chunk by chunk, since the server may delay its Ack until the window is full
             assigned = transfer.assign(None, 1, CHUNK_BYTES)

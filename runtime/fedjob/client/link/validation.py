@@ -6,21 +6,12 @@ import re
 
 from ...api.limits import PART_BYTES, SENTENCE
 from ...base.text.sanitize import one_line
-from ...errors import RemoteProtocolError, TransportError
+from ...errors import RemoteProtocolError
 from ...model import PARTS
 from ...model.task_kinds import CONTROL, FOR_SCRIPTS, SEALED_TASK
 from ...transport.wire import wire_pb2 as wire
-from ...transport.wire.versions import common
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
-
-
-def protocol_of(welcome: wire.Welcome) -> int:
-    """Return the protocol that the server has chosen. Raises RemoteProtocolError if this client does not speak it."""
-    try:
-        return common(welcome.protocol, welcome.protocol, "server", welcome.version)
-    except TransportError as e:
-        raise RemoteProtocolError(str(e)) from None
 
 
 def validate_task(event: wire.Downward) -> wire.Downward:

@@ -159,7 +159,7 @@ class Holder(Layer):
                 master = master_form(self.model(held, others))
                 if scores := task.key.kind == EVALUATE.name and SUBMITTED in named:
                     master = self._submitted(named[SUBMITTED], master, others)
-                form = wire_form(master, self._config.wire_dtype, exact_buffers=task.exact_buffers)
+                form = wire_form(master, self._config.wire_dtype)
                 if scores:  # this copy is no model of a round either
                     form = origin.marked(form, Origin(others.me, EVALUATE.name, task.key.round, held.digest))
                 self._model, self._of, self._base = self._files.add(form), task, held.digest
@@ -175,7 +175,6 @@ class Holder(Layer):
             header=task.header,
             counted=task.counted,
             rounds=task.rounds,
-            exact_buffers=task.exact_buffers,
         )
 
     def _submitted(self, held: Held, master: Tree, others: SitePeers) -> Tree:

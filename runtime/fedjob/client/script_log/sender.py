@@ -24,7 +24,7 @@ from .masks import Masks
 
 _PERIOD_SECONDS = 1.0
 _RETRY_SECONDS = 5.0
-_REFUSED_SECONDS = 300.0  # an earlier server may be replaced by a newer one
+_REFUSED_SECONDS = 300.0  # a revoked site may be admitted again
 _SILENT_SECONDS = 60.0  # after which dropped lines are reported without any line
 _RESERVE_BYTES = SCRIPT_LOG_BURST.value // 4  # for the traceback after a flood
 _Batch = tuple[wire.ScriptLog, list[float]]  # with the monotonic time of each line

@@ -80,7 +80,7 @@ class Site:
         self._events, self._stream = events, self._stream + 1
         self._push = partial(self._told, self._stream)
         if self._threads:
-            introduction = self.key.introduction(None) if self.key else None
+            introduction = self.key.introduction(None) if self.key else b""
             events.connect(self.config.site, self.config.attempt, self._push, introduction=introduction)
 
     def listen(self, find: Find, _: Deliver) -> Address:

@@ -24,7 +24,7 @@ class _RelayedBase(TensorFile):
         return self.stated_size
 
     def bytes_at(self, offset: int, size: int) -> bytes:
-        pieces = self.uplink.link().channel.fetch(self.digest, Range(0, offset, offset + size))
+        pieces = self.uplink.link().channel.fetch_range(self.digest, Range(0, offset, offset + size))
         try:
             return b"".join(piece.data for piece in pieces)
         except Gone as e:

@@ -65,7 +65,7 @@ class Spool:
                 with closing(PartialUpload(self.folder(number), part.digest, "0", sizes, self.recycled)) as file:
                     file.resume()
                     for wanted in file.missing():
-                        for piece in self._uplink.link().channel.fetch(part.digest, wanted):
+                        for piece in self._uplink.link().channel.fetch_range(part.digest, wanted):
                             file.write(piece)
                     self._objects[part.digest] = file.complete([part.digest])["object"]
             return self._objects[part.digest]

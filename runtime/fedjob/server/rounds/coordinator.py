@@ -112,7 +112,7 @@ class Coordinator:
         self.site_tasks = SiteTasks(self.dispatcher)
         self._server_tasks = ServerTasks(self.dispatcher, self.site_tasks, self.described)
         self._in_flight = InFlight(self.dispatcher, self._server_tasks, self.uploads)
-        self.cards = KeyCards(self.kinds, self.warnings)
+        self.cards = KeyCards(self.kinds)
         self.deliveries = Deliveries(folder, self._sites, self._monitor)
 
     # ---------------------------------------------------------------------------------------------------- the workflow
@@ -360,10 +360,6 @@ class Coordinator:
     def sites(self) -> list[Member]:
         """Return a snapshot of all members."""
         return self._sites.snapshot()
-
-    def older_sites(self) -> list[str]:
-        """Return the sites whose older fedjob rounds buffers, sorted."""
-        return self._sites.older()
 
     def last_task(self) -> TaskKey:
         """Return the newest task."""

@@ -29,9 +29,6 @@ from .task_table import TaskTable
 
 T = TypeVar("T")
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING}
-_TOO_OLD = Absence(
-    "Declined", "the site's older fedjob rounds buffers; upgrade it, or set spec.model.exchange.dtype to Keep"
-)
 log = logging.getLogger(__name__)
 
 
@@ -156,11 +153,6 @@ class Dispatcher:
 
     def _send_task(self, tell: Tell, key: TaskKey) -> None:
         files = self.tasks.files(key)
-        older_site = self.sites.find_older_site(tell.stream)
-        if older_site is not None and files.is_beyond_older_sites(self.limits):
-            # The task was written before the site's release was known.
-            self._deferred_events.append(Result(older_site, key, refusal=_TOO_OLD))
-            return
         message = files.message
         inline_bytes = self.largest_sum if files.is_request else 0
         if tell.counted or inline_bytes:

@@ -126,7 +126,7 @@ class InFlight:
         dispatcher = self._dispatcher
         task = Train(round=key.round, params=self._models[key.round])
         if first := self._table.find_files(key._replace(number=0)):
-            written = WrittenParts(first.parts, first.packed, first.exact_buffers)
+            written = WrittenParts(first.parts, first.packed)
         else:
             written = self._server_tasks.write_parts(task, key)
         rule = Rule(0, dispatcher.limits.round_seconds)
@@ -137,7 +137,6 @@ class InFlight:
             parts=written.parts,
             masters=task.parts,
             attempt=dispatcher.attempt,
-            exact_buffers=written.exact_buffers,
             packed=written.packed,
         )
         return state, files

@@ -6,23 +6,15 @@ from collections.abc import Iterable, Mapping
 
 from ...api.limits import CARD_BYTES
 from ...model.task_kinds import FOR_SCRIPTS, TaskKind
-from ...telemetry.warnings import NOT_ENCRYPTED
 from ...transport.wire import wire_pb2 as wire
-from ..state.warnings import Warnings
 from .site_table import Push
-
-_NO_CARD = (
-    "the site runs an earlier release, so the server can read its messages to and from other sites; upgrade its image"
-)
 
 
 class KeyCards:
-    """The last introduction of each site that has connected to this process; empty if the site cannot encrypt."""
+    """The last introduction of each site that has connected to this process."""
 
-    def __init__(self, kinds: Mapping[str, TaskKind], warnings: Warnings) -> None:
+    def __init__(self, kinds: Mapping[str, TaskKind]) -> None:
         self._wanted = any(kind.within or name not in FOR_SCRIPTS for name, kind in kinds.items())
-        self._between_sites = any(kind.within for kind in kinds.values())
-        self._warnings = warnings
         self._introductions: dict[str, bytes] = {}
         self._streams: dict[str, Push] = {}
 
@@ -39,10 +31,6 @@ class KeyCards:
             self._introductions[site] = introduction
             for stream in self._streams.values():
                 stream(wire.Downward(key_card=wire.KeyCard(site=site, introduction=introduction)))
-        if not introduction:
-            if self._between_sites:
-                self._warnings.set(NOT_ENCRYPTED, _NO_CARD, site)
-            return
         self._streams[site] = push
         for other, seconds in expected:
             card = wire.KeyCard(site=other, expected_seconds=seconds)

@@ -27,7 +27,6 @@ class WrittenParts(NamedTuple):
 
     parts: Mapping[str, TensorFile]
     packed: Mapping[str, TensorFile]
-    exact_buffers: bool
 
 
 class ServerTasks:
@@ -69,11 +68,10 @@ class ServerTasks:
         """Write the tensors of a task to the folder of its round, in the form in which they travel."""
         folders = self._dispatcher.folders
         folder = folders.open_journal(key.round).folder
-        exact_buffers = not self._dispatcher.sites.older()
-        write = partial(sent_parts, task, key, folder, self._dispatcher.limits, folders.recycled, exact_buffers)
+        write = partial(sent_parts, task, key, folder, self._dispatcher.limits, folders.recycled)
         parts = folders.retry_while_disk_full(write)
         packed = folders.retry_while_disk_full(partial(packed_parts, parts, key, folder, folders.recycled))
-        return WrittenParts(parts, packed, exact_buffers)
+        return WrittenParts(parts, packed)
 
     def _verify_replay(self, files: TaskFiles, sites: frozenset[str]) -> None:
         """Raise JobFailed if an earlier process has sent another task under this key."""
@@ -81,7 +79,7 @@ class ServerTasks:
         folders = self._dispatcher.folders
         meta = json.loads(files.header or "{}").get("meta") or {}
         content = [sorted(sites), meta, sorted(part_sizes(files.parts))]
-        name = f"{key.kind}.{key.number}.{files.exact_buffers:d}"  # older sites get other bytes for the same model
+        name = f"{key.kind}.{key.number}.1"  # stored runs have this suffix
         if not folders.retry_while_disk_full(partial(sent_tasks.record, folders.folder(key.round), name, content)):
             raise JobFailed(
                 "WorkflowFailed",
@@ -99,7 +97,6 @@ class ServerTasks:
             masters=task.parts,
             attempt=self._dispatcher.attempt,
             note=is_note,
-            exact_buffers=written.exact_buffers,
             encodings=task.encodings,
             packed=written.packed,
         )

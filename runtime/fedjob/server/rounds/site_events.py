@@ -30,6 +30,7 @@ from ...transport.objects.partial import PartialUpload, journal_entry
 from ...transport.objects.tensor_file import TensorFile, existing_file, write
 from ...transport.wire import wire_pb2 as wire
 from ...transport.wire.declines import read_decline
+from ...transport.wire.versions import UNSUPPORTED_VERSION
 from ...workflows.decentralized.lockstep import ROLL_CALL
 from ...workflows.validation import notice
 from .coordinator import Coordinator
@@ -82,19 +83,28 @@ class SiteEvents:
         """Return whether the hub has revoked a site."""
         return name in self._sites.revoked
 
-    def connect(
-        self, name: str, attempt: int, push: Push, *, older: bool = False, introduction: bytes | None = None
-    ) -> None:
+    def connect(self, name: str, attempt: int, push: Push, introduction: bytes = b"") -> None:
         """Register the control stream of a site's process, and send it the open tasks.
 
-        older: it rounds buffers. introduction: of its key; empty if it cannot encrypt, None if it has no use for one.
+        introduction: of its key; empty if it has no use for one.
         """
         with self._dispatcher.transaction():
-            self._sites.note_release(name, push, older=older)
-            if introduction is not None and attempt == self._job.attempt and not self.is_revoked(name):
+            if introduction and attempt == self._job.attempt and not self.is_revoked(name):
                 self._job.cards.connect(name, introduction, push, self._sites.seconds_until_lost())
         with contextlib.suppress(OSError):  # a full disk delays what the site is told
             self._dispatcher.handle(Connect(name, push, attempt))
+
+    def reject_unsupported(self, name: str, attempt: int, why: str) -> None:
+        """Record that a site's process is too old to take part, so that no round waits for it.
+
+        The server states the cause itself, because the site may withhold the text of its script's error.
+        """
+        if attempt != self._job.attempt:
+            return
+        self._job.warnings.set(UNSUPPORTED_VERSION, why, name)
+        self._job.warnings.save()
+        with contextlib.suppress(OSError):  # a full disk; the site's supervisor reports the departure too
+            self.gone(name, UNSUPPORTED_VERSION, why)
 
     def disconnect(self, name: str, push: Push, *, renews: bool = False) -> None:
         """Handle the end of the control stream that was opened with `push`. renews: see `machine.Disconnect`."""
@@ -110,7 +120,7 @@ class SiteEvents:
         self._dispatcher.handle(Farewell(name, Absence(reason, message), final, push))
 
     def gone(self, name: str, reason: str, message: str) -> None:
-        """Record on the hub's word that a site has departed, unless it is connected or the job has ended.
+        """Record that a site has departed without a farewell, unless it is connected or the job has ended.
 
         Raises OSError if that cannot be recorded.
         """

@@ -16,7 +16,7 @@ from ...telemetry.records import SiteRound
 from ...transport.wire import wire_pb2 as wire
 from .limits import Limits
 from .machine import Machine
-from .membership import Member, Stream, absences
+from .membership import Member, absences
 from .monitor import Monitor
 from .stopwatch import Stopwatch
 
@@ -41,7 +41,6 @@ class SiteTable:
         self._members = machine.sites
         self._monitor = monitor
         self._limits = limits
-        self._older_streams: dict[str, Push] = {}  # sites whose fedjob rounds buffers -> their last control stream
         self._base_sent_at: dict[str, float] = {}  # when each site last got a chunk of the base model
         self._bytes_in = 0
         self._bytes_out = 0
@@ -98,24 +97,6 @@ class SiteTable:
         why = unreachable(len(members), quorum, self.required, departed)
         if why is not None and not self._limits.wait_seconds:
             raise JobFailed(*why)
-
-    # ----------------------------------------------------------------------------------------------------- older sites
-
-    def note_release(self, name: str, push: Push, *, older: bool) -> None:
-        """Record whether the process behind a site's new control stream has an older fedjob, which rounds buffers."""
-        with self._monitor.locked():
-            self._older_streams.pop(name, None)
-            if older:
-                self._older_streams[name] = push
-
-    def older(self) -> list[str]:
-        """Return the sites with an older fedjob, sorted."""
-        with self._monitor.locked():
-            return sorted(self._older_streams)
-
-    def find_older_site(self, stream: Stream) -> str | None:
-        """Return the site of a control stream if it has an older fedjob. The caller holds the lock."""
-        return next((name for name, its_stream in self._older_streams.items() if its_stream is stream), None)
 
     # --------------------------------------------------------------------------------------------------------- traffic
 

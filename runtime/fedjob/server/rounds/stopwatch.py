@@ -62,7 +62,7 @@ class Stopwatch:
             return {}
         if self.fetched_bytes > _REPEATED_DOWNLOAD * task_bytes:  # it may have trained between two downloads
             return {}
-        if self.fetched_bytes > INLINE_BYTES.value and not self.has_arrived:  # sites up to fedjob 0.4 do not confirm
+        if self.fetched_bytes > INLINE_BYTES.value and not self.has_arrived:  # its confirmation may be lost
             return {}
         seconds = {
             "download": self.last_chunk_at - self.first_chunk_at,

@@ -59,7 +59,7 @@ class TaskFiles:
     parts: as sent on the wire. masters: the master weights that they were made from (`precision`); results
     get their layout. attempt: of the job. header: JSON that travels with the task. note: whether it is one,
     without results. results: by site. records: of the results, for the history. returned: results for the
-    site that has sent the task, with their journal entries. exact_buffers: see wire.proto.
+    site that has sent the task, with their journal entries.
     encodings: see `Message`. packed: smaller files of parts with tied tensors; see `packed_parts`.
     """
 
@@ -70,7 +70,6 @@ class TaskFiles:
     attempt: int
     header: str = ""
     note: bool = False
-    exact_buffers: bool = False
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
     packed: Mapping[str, TensorFile] = field(default_factory=dict)
     results: dict[str, Message] = field(default_factory=dict)
@@ -90,7 +89,7 @@ class TaskFiles:
             if packed := self.packed.get(part.name):
                 part.packed.size, part.packed.digest = packed.size, packed.digest
         task = wire.Task(key=wire_key(self.key), attempt=self.attempt, parts=parts, header=self.header, note=self.note)
-        task.exact_buffers = self.exact_buffers
+        task.exact_buffers = True  # see wire.proto
         task.takes_packed = self.takes_packed
         return wire.Downward(task=task)
 
@@ -243,17 +242,7 @@ class TaskFiles:
         part = self.parts.get("params")
         if not part or not self.kind.trains:
             return 0
-        return int8.packed_layout(
-            part.layout, model_buffers.floats(part.layout) if self.exact_buffers else ()
-        ).data_size
-
-    def is_beyond_older_sites(self, limits: Limits) -> bool:
-        """Return whether a site that rounds buffers would fail to take its difference from this task's model."""
-        part = self.parts.get("params")
-        if not (part and self.exact_buffers and self.kind.update and limits.params_type == ParamsType.DIFF):
-            return False
-        specs = (part.layout.by_name[name] for name in model_buffers.floats(part.layout))
-        return any(precision.wire_dtype(s.dtype, s.shape, limits.wire_dtype) != s.dtype for s in specs)
+        return int8.packed_layout(part.layout, model_buffers.floats(part.layout)).data_size
 
 
 @dataclass(frozen=True)
@@ -291,7 +280,7 @@ class Upload:
 
 
 def sent_parts(
-    task: Message, key: TaskKey, folder: Path, limits: Limits, recycled: Path | None = None, exact_buffers: bool = True
+    task: Message, key: TaskKey, folder: Path, limits: Limits, recycled: Path | None = None
 ) -> dict[str, TensorFile]:
     """Return the parts of a task as sent: files in `folder`, unless a checkpoint already has the same file.
 
@@ -302,7 +291,7 @@ def sent_parts(
     needs_no_files = REQUEST in task.parts and task.encodings and _is_small(task)
     parts = {}
     for name, tree in task.parts.items():
-        form = precision.wire_form(tree, limits.wire_dtype, exact_buffers=exact_buffers) if name == "params" else tree
+        form = precision.wire_form(tree, limits.wire_dtype) if name == "params" else tree
         path = folder / f"task.{key.kind}.{key.number}.{name}.safetensors"
         if limits.params_type == ParamsType.DIFF and form is not tree and not existing_file(tree):
             write(path.with_suffix(".master"), tree, recycled)  # else each update would be a sum over all before it

@@ -26,6 +26,7 @@ from ...privacy.secure_aggregation.settings import masking_of
 from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
 from ...telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ...telemetry.table_csv import DERIVED_FILES, TABLES_FILE
+from ...tensors.precision import KEEP
 from . import opened_round, sent_tasks
 from .job_record import JobRecord
 from .journal import Journal
@@ -100,12 +101,26 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
     if what in ("", "LastTask") and sent_tasks.have_diverged(config.state):
         what = "OpenRound"
+    if what in ("", "LastTask") and _may_have_unusable_updates(config.job.spec, last, scripts):
+        what = "OpenRound"
     if what:
         _repeat(config, what, last)
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
         _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
     write(config.state, Attempt(config.attempt, config.job, _join_workflow_code(config), began_again, scripts, earlier))
+
+
+def _may_have_unusable_updates(spec: JobSpec, last: Attempt | None, scripts: str) -> bool:
+    """Return whether the open round may have updates of fedjob 0.2 or earlier that this release cannot use.
+
+    Their held updates have no origin, and they rounded buffers like weights. Those releases recorded no attempt; a
+    local run restores it from the job file, but without a digest of the scripts.
+    """
+    was_recorded = last is not None and (bool(last.scripts) or not scripts)
+    if was_recorded:
+        return False
+    return spec.workflow.traits.models_stay_at_sites or spec.model.exchange.dtype != KEEP
 
 
 def _join_workflow_code(config: ServerConfig) -> str:

@@ -190,5 +190,5 @@ class Chunk:
 
     @property
     def window_bytes(self) -> int:
-        """What it takes of a window. A short plain chunk counts in full, as earlier releases count it."""
+        """What it takes of a window. A short plain chunk counts in full, at both ends."""
         return max(len(self.data), _LEAST_WINDOW_BYTES) if self.is_delta else CHUNK_BYTES

@@ -17,6 +17,7 @@ from ...base.text.sanitize import legible
 from ...errors import TransportError
 from ...trust.security.certificates import Credentials
 from ..objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS, Chunk, Range
+from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message
 from .download import Download
@@ -24,7 +25,7 @@ from .link import Link
 from .options import CONNECTION_OPTIONS, SERVICE
 from .status import error_of
 from .transfer import Transfer
-from .versions import NEWEST, OLDEST
+from .versions import PROTOCOL
 
 _CLIENT_OPTIONS = [
     *CONNECTION_OPTIONS,
@@ -81,6 +82,14 @@ class Channel:
         with self.download(digest, ranges) as download:
             yield from download.receive()
             download.acknowledge()
+
+    def fetch_range(self, digest: str, wanted: Range) -> Iterator[Chunk]:
+        """Download one range in order, with the call Fetch: the only one that a server has for its aggregators."""
+        request = wire.Wanted(digest=digest, start=wanted.start, stop=wanted.stop)
+        with self._connection() as connection, connection.transferring():
+            channel = connection.numbered(0, far=bool(self.link.far))
+            method = channel.unary_stream(f"/{SERVICE}/Fetch", wire.Wanted.SerializeToString, frames.read_chunk)
+            yield from mapped(method(request))
 
     @contextlib.contextmanager
     def download(self, digest: str, ranges: Sequence[Range]) -> Iterator[Download]:
@@ -265,7 +274,8 @@ def wake_rarely() -> None:
 def hello(attempt: int, introduction: bytes = b"", *, script_log: bool = False) -> wire.Upward:
     """Return the first message of a control stream."""
     said = wire.Hello(attempt=attempt, version=__version__, introduction=introduction, script_log=script_log)
-    said.newest_protocol, said.oldest_protocol = NEWEST, OLDEST
+    said.newest_protocol = PROTOCOL
+    said.oldest_protocol = PROTOCOL
     return wire.Upward(hello=said)
 
 

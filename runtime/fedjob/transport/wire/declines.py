@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from ...api.limits import NAME, SENTENCE
 from ...api.result import Absence
-from ...base import earlier_messages
 from ...base.failure import Failure, is_reason
 from ...base.text.sanitize import cut, legible
 from . import wire_pb2 as wire
@@ -15,7 +14,7 @@ def decline(key: wire.Key, why: Failure | str) -> wire.Announce:
 
     The cause only repeats the beginning of the text, so nothing leaves a site in it that the text does not tell.
     """
-    cause = wire.Cause()  # even an empty one tells the server not to look for a cause in the text
+    cause = wire.Cause()  # even an empty one tells a server of fedjob 0.5 not to look for a cause in the text
     if isinstance(why, Failure) and _is_valid(why):
         cause = wire.Cause(reason=why.reason, site=why.site)
     return wire.Announce(key=key, declined=cut(legible(str(why)), SENTENCE.value), cause=cause)
@@ -28,11 +27,8 @@ def stated_cause(announce: wire.Announce) -> Failure | None:
 
 
 def read_decline(announce: wire.Announce) -> Absence:
-    """Return why a site of any release declines a task."""
-    text = announce.declined
-    if not announce.HasField("cause"):
-        return Absence("Declined", text, earlier_messages.read_decline(text))
-    return Absence("Declined", text, stated_cause(announce))
+    """Return why a site declines a task."""
+    return Absence("Declined", announce.declined, stated_cause(announce))
 
 
 def _is_valid(failure: Failure) -> bool:

@@ -12,7 +12,7 @@ from ...tensors.safetensors import MAX_HEADER_BYTES
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
 from ..objects.windows import MOST_CHUNKS
 from . import wire_pb2 as wire
-from .streams import Event, Stream
+from .streams import REQUEST_CHUNKS, Event, Stream, fetch_method
 from .transfer import Transfer
 
 _AHEAD_BYTES = 2 * MOST_CHUNKS * CHUNK_BYTES  # which may wait in memory for the header
@@ -22,7 +22,7 @@ class Download:
     """Ascending ranges of one tensor file. Its methods raise TransportError."""
 
     def __init__(self, transfer: Transfer, digest: str, ranges: Sequence[Range]) -> None:
-        transfer.window = max(transfer.window, transfer.calls.most_chunks)
+        transfer.window = max(transfer.window, REQUEST_CHUNKS)
         self._transfer = transfer
         self._digest = digest
         self._ranges = ranges
@@ -59,7 +59,7 @@ class Download:
         """Tell the server that the last chunk has arrived. keeps_base: the site wants deltas against this file."""
         message = wire.Wanted(digest=self._digest, deltas=wire.Deltas() if keeps_base else None)
         idle = [stream for stream in self._transfer.streams.values() if not stream.requests]
-        if idle and self._transfer.calls.takes_confirmation:
+        if idle:
             idle[0].send([message.SerializeToString()])
 
     def _receive_unordered(self, deltas: wire.Deltas | None) -> Generator[Chunk]:
@@ -80,10 +80,10 @@ class Download:
 
     def _request(self, deltas: wire.Deltas | None) -> None:
         transfer = self._transfer
-        chunks = transfer.even_chunks if transfer.is_parallel else transfer.calls.most_chunks
+        chunks = transfer.even_chunks if transfer.is_parallel else REQUEST_CHUNKS
         # The next chunks may be plain after all, so one request never counts for less than one of them.
-        chunk_bytes = max(transfer.chunk_bytes, CHUNK_BYTES // transfer.calls.most_chunks)
-        for stream, request in transfer.assign(transfer.calls.fetch, chunks, chunk_bytes):
+        chunk_bytes = max(transfer.chunk_bytes, CHUNK_BYTES // REQUEST_CHUNKS)
+        for stream, request in transfer.assign(fetch_method, chunks, chunk_bytes):
             wanted = wire.Wanted(digest=self._digest, start=request.range.start, stop=request.range.stop, deltas=deltas)
             stream.send([wanted.SerializeToString()])
 

@@ -10,15 +10,12 @@ from collections.abc import Iterator
 
 import grpc
 
-from ...errors import TransportError
 from ..objects.link_speed import LinkSpeed
 from ..objects.parallelism import PARALLEL_BYTES, Parallelism
 from ..objects.windows import MOST_CHUNKS
 from . import wire_pb2 as wire
-from .earlier_calls import ChunkCalls, RangeCalls
 from .lease import Lease
 from .status import error_of
-from .streams import Calls
 from .transfer import Connections, Spread, Transfer
 
 _NEAR_SECONDS = 0.02  # of a round trip, below which Linux's default buffers fill 1 Gbit/s
@@ -31,8 +28,7 @@ class Link:
 
     def __init__(self) -> None:
         self.far: bool | None = None  # whether the first answer took long; None before it
-        self._round_trip = math.inf  # seconds, the least seen; 0 if the server takes no parallel transfers
-        self._streams_ranges: bool | None = None  # None until the server has been asked
+        self._round_trip = math.inf  # seconds, the least seen
         self._speeds = {False: LinkSpeed(), True: LinkSpeed()}
         self._parallelism: dict[bool, Parallelism] = {}
         self._last: wire.Grant | None = None
@@ -47,20 +43,15 @@ class Link:
     def transfer(self, connections: Connections, size: int, *, upload: bool) -> Iterator[Transfer]:
         """Yield a transfer of `size` bytes. Raises TransportError."""
         is_large = size >= PARALLEL_BYTES
-        if self._streams_ranges is None and (is_large or not upload):
+        if self._round_trip == math.inf and (is_large or not upload):
             # A small download would mistake the handshake of its connection for a slow link.
             channel = connections.channel if is_large else connections.numbered(0, far=bool(self.far))
             self._probe(channel, MOST_CHUNKS if is_large and not upload else 0, upload=upload)
         is_parallel = is_large and self._round_trip >= _NEAR_SECONDS
-        earlier_calls = ChunkCalls() if is_parallel else RangeCalls()
-        calls = Calls() if self._streams_ranges else earlier_calls
         with self._spread(connections, upload=upload) if is_parallel else contextlib.nullcontext() as spread:
-            transfer = Transfer(connections, calls, self._speeds[upload], spread, is_far=bool(self.far))
+            transfer = Transfer(connections, self._speeds[upload], spread, is_far=bool(self.far))
             try:
                 yield transfer
-            except TransportError:
-                self._streams_ranges = None  # a server of another release may have taken over
-                raise
             finally:
                 transfer.close()
 
@@ -75,17 +66,15 @@ class Link:
             self._last = lease.granted
 
     def _probe(self, channel: grpc.Channel, window: int, *, upload: bool) -> None:
-        """Learn the round trip and the server's calls. window: to reserve, so that a far download can start at once."""
+        """Measure the round trip. window: to reserve, so that a far download can start at once."""
         lease = Lease(channel, upload, self._measured)
         until = time.monotonic() + (_PROBE_FAR_SECONDS if self.far else _PROBE_SECONDS)
         for _ in range(_PROBES):
             began = time.monotonic()
             answer = lease.ask(window)
-            error = answer.exception()
-            if error and error.code() != grpc.StatusCode.UNIMPLEMENTED:
+            if error := answer.exception():
                 raise error_of(error)
-            self._measured(0.0 if error else time.monotonic() - began)
-            self._streams_ranges = not error and answer.result().streams_ranges
+            self._measured(time.monotonic() - began)
             if self._round_trip < _NEAR_SECONDS or time.monotonic() > until:
                 break
         if window and self._round_trip >= _NEAR_SECONDS:

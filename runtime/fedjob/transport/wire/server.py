@@ -31,7 +31,6 @@ from ..objects.chunks import Chunk
 from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls
-from .earlier_calls import SERVED_AS
 from .options import CONNECTION_OPTIONS, SERVICE, UPLOAD_KEY
 from .peer_connections import PeerConnections
 
@@ -209,12 +208,11 @@ def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, 
 
         return grpc.stream_stream_rpc_method_handler(guarded, _reading(read))  # a stream, as Fetch is
 
-    handlers = {
+    return {
         "Reserve": handler(reserve, partial(frames.read_small, wire.Demand), chunk=False),
         "FetchRanges": handler(fetch_ranges, partial(frames.read_small, wire.Wanted), chunk=True),
         "SubmitRanges": handler(submit_ranges, frames.read_chunk, chunk=True),
     }
-    return handlers | {earlier: handlers[name] for earlier, name in SERVED_AS.items()}
 
 
 def _reading(read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:

@@ -24,23 +24,19 @@ from .status import error_of
 
 Method = Callable[[Iterator[bytes]], Any]
 """Starts a call with its encoded messages. The call iterates over its replies, and has `cancel`."""
+REQUEST_CHUNKS = 4  # at most, in one request
 
 
-class Calls:
-    """The calls that a server has for chunks. most_chunks: in one request."""
+def fetch_method(channel: grpc.Channel) -> Method:
+    """Return the method that answers each Wanted with its Chunks."""
+    method: Method = channel.stream_stream(f"/{SERVICE}/FetchRanges", None, frames.read_chunk)
+    return method
 
-    most_chunks = 4
-    takes_confirmation = True  # of a complete download
 
-    def fetch(self, channel: grpc.Channel) -> Method:
-        """Return the method that answers each Wanted with its Chunks."""
-        method: Method = channel.stream_stream(f"/{SERVICE}/FetchRanges", None, frames.read_chunk)
-        return method
-
-    def submit(self, upload: str, channel: grpc.Channel) -> Method:
-        """Return the method that answers the Chunks of a parallel upload with Acks."""
-        method = channel.stream_stream(f"/{SERVICE}/SubmitRanges", None, partial(read_message, wire.Ack))
-        return partial(method, metadata=[(UPLOAD_KEY, upload)])
+def submit_method(upload: str, channel: grpc.Channel) -> Method:
+    """Return the method that answers the Chunks of a parallel upload with Acks."""
+    method = channel.stream_stream(f"/{SERVICE}/SubmitRanges", None, partial(read_message, wire.Ack))
+    return partial(method, metadata=[(UPLOAD_KEY, upload)])
 
 
 class Event(NamedTuple):

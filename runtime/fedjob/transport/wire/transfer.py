@@ -21,7 +21,7 @@ from ..objects.schedule import Request, Schedule
 from ..objects.windows import MOST_CHUNKS
 from .lease import Lease
 from .status import Gone, PermissionDenied
-from .streams import Calls, Event, Method, Stream, drain
+from .streams import REQUEST_CHUNKS, Event, Method, Stream, drain
 
 _TICK_SECONDS = 0.05
 _NEWEST_WEIGHT = 0.25  # in the moving average of a chunk's size
@@ -55,11 +55,8 @@ class Transfer:
     window: of a single connection, in plain chunks. chunk_bytes: that recent chunks took of the window.
     """
 
-    def __init__(
-        self, connections: Connections, calls: Calls, speed: LinkSpeed, spread: Spread | None, *, is_far: bool
-    ) -> None:
+    def __init__(self, connections: Connections, speed: LinkSpeed, spread: Spread | None, *, is_far: bool) -> None:
         self.connections = connections
-        self.calls = calls
         self.is_parallel = spread is not None
         self.schedule = Schedule(())
         self.window = WINDOW_CHUNKS
@@ -77,7 +74,7 @@ class Transfer:
     @property
     def even_chunks(self) -> int:
         """The number of chunks that take as long as a plain one. Requests of that size spread evenly."""
-        return min(max(round(CHUNK_BYTES / self.chunk_bytes), 1), self.calls.most_chunks)
+        return min(max(round(CHUNK_BYTES / self.chunk_bytes), 1), REQUEST_CHUNKS)
 
     def begin(self, ranges: Iterable[Range]) -> None:
         """Replace the ranges that are to travel."""

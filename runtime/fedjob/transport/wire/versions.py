@@ -1,32 +1,25 @@
-"""Versions of the protocol, and which one two peers speak.  PURE"""
+"""The check of a peer's release, which a client and its server make at first contact.  PURE"""
 
 from __future__ import annotations
 
-from ... import __version__
-from ...errors import TransportError
+from typing import Final
 
-NEWEST, OLDEST = 4, 1
-"""2 (fedjob 0.2): small files travel within messages, and the server grants the window of an upload.
-3: logged values and warnings are acknowledged; buffers travel unrounded.
-4: the server passes on key cards, and takes encrypted messages between sites.
+from ...base.releases import explain_unsupported
+from . import wire_pb2 as wire
 
-A script's log needs no version: it has a stream of its own, which earlier servers refuse for its lack of a Hello.
-Nor do lossless deltas, which a peer sends only after the other has asked for them, or streams of ranges, which
-a Grant announces."""
+PROTOCOL: Final = 4
+"""Sent in Hello and Welcome, where fedjob 0.5 requires it. It is not read, as several releases share one number."""
+
+UNSUPPORTED_VERSION: Final = "UnsupportedVersion"
+"""The reason for which a site departs if its client or the server is too old."""
 
 
-def common(newest: int, oldest: int, peer: str, peer_version: str) -> int:
-    """Return the newest protocol that both sides speak.
+def explain_unsupported_client(hello: wire.Hello) -> str | None:
+    """Return why a server rejects the client that has sent this; None if its release is supported."""
+    remedy = "rebuild the training image, or upgrade fedjob in the script's environment"
+    return explain_unsupported("the training script", hello.version, remedy)
 
-    newest, oldest: what the peer speaks; 0 from fedjob 0.1, which speaks 1. peer: "client" or "server".
-    Raises TransportError if there is none, with the side to upgrade.
-    """
-    newest, oldest = newest or 1, oldest or 1
-    if newest >= OLDEST and oldest <= NEWEST:
-        return min(newest, NEWEST)
-    us = "server" if peer == "client" else "client"
-    behind, version = (peer, __version__) if newest < OLDEST else (us, peer_version)
-    raise TransportError(
-        f"the {peer} (fedjob {peer_version}) speaks protocol {oldest} to {newest}, this {us} (fedjob {__version__}) "
-        f"{OLDEST} to {NEWEST}; upgrade the {behind} to fedjob {version}"
-    )
+
+def explain_unsupported_server(welcome: wire.Welcome) -> str | None:
+    """Return why a client rejects the server that has sent this; None if its release is supported."""
+    return explain_unsupported("the job's server", welcome.version, "upgrade the server, and resume the job")

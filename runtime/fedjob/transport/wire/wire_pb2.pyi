@@ -359,14 +359,12 @@ class Wanted(_message.Message):
     def __init__(self, digest: _Optional[str] = ..., start: _Optional[int] = ..., stop: _Optional[int] = ..., challenge: _Optional[str] = ..., deltas: _Optional[_Union[Deltas, _Mapping]] = ...) -> None: ...
 
 class Deltas(_message.Message):
-    __slots__ = ("base", "wait_seconds", "is_forced")
+    __slots__ = ("base", "is_forced")
     BASE_FIELD_NUMBER: _ClassVar[int]
-    WAIT_SECONDS_FIELD_NUMBER: _ClassVar[int]
     IS_FORCED_FIELD_NUMBER: _ClassVar[int]
     base: str
-    wait_seconds: float
     is_forced: bool
-    def __init__(self, base: _Optional[str] = ..., wait_seconds: _Optional[float] = ..., is_forced: _Optional[bool] = ...) -> None: ...
+    def __init__(self, base: _Optional[str] = ..., is_forced: _Optional[bool] = ...) -> None: ...
 
 class Chunk(_message.Message):
     __slots__ = ("part", "offset", "digest", "data", "is_delta", "has_next")
@@ -407,16 +405,14 @@ class Demand(_message.Message):
     def __init__(self, upload: _Optional[bool] = ..., window: _Optional[int] = ...) -> None: ...
 
 class Grant(_message.Message):
-    __slots__ = ("window", "connections", "backlog_seconds", "streams_ranges")
+    __slots__ = ("window", "connections", "streams_ranges")
     WINDOW_FIELD_NUMBER: _ClassVar[int]
     CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
-    BACKLOG_SECONDS_FIELD_NUMBER: _ClassVar[int]
     STREAMS_RANGES_FIELD_NUMBER: _ClassVar[int]
     window: int
     connections: int
-    backlog_seconds: float
     streams_ranges: bool
-    def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ..., backlog_seconds: _Optional[float] = ..., streams_ranges: _Optional[bool] = ...) -> None: ...
+    def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ..., streams_ranges: _Optional[bool] = ...) -> None: ...
 
 class Announce(_message.Message):
     __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause", "receipt_may_wait")

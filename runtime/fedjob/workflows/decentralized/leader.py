@@ -8,7 +8,6 @@ from typing import Any
 
 from ...api.limits import NAME, SENTENCE
 from ...api.result import Absence
-from ...base import earlier_messages
 from ...base.failure import Failure, is_reason
 from ...base.text.absences import grouped
 from ...base.text.sanitize import one_line
@@ -54,11 +53,11 @@ def write_refusals(refused: Mapping[str, Failure]) -> dict[str, Any]:
 
 
 def read_refusals(meta: Mapping[str, Any]) -> dict[str, Failure]:
-    """Return the refusals in the meta of a leader's result, which is untrusted and may be of an earlier release."""
+    """Return the refusals in the meta of a leader's result, which is untrusted."""
     texts = {site: str(text) for site, text in meta.items() if site != _REASONS}
     reasons = meta.get(_REASONS)
     if not isinstance(reasons, Mapping):
-        return {site: earlier_messages.read_failure(text) for site, text in texts.items()}
+        reasons = {}
     refused = {}
     for site, text in texts.items():
         reason = reasons[site] if is_reason(reasons.get(site)) else REFUSED

@@ -91,7 +91,7 @@ def _filtered(task: wire.Task, update: Tree, config: SiteConfig) -> tuple[Encode
 
     # A repeated task is not downloaded. Filters need only the model's layout and integers, which the update has too.
     received, params = LazyTree(update.layout, of_model), to_encoder(update)
-    exact = model_buffers.floats(update.layout) if task.exact_buffers else frozenset()
+    exact = model_buffers.floats(update.layout)
     if quantization.applies(task, config):
         return quantization.quantized(task, params, ParamsType.DIFF, received, config, exact)
     return passed(params, ParamsType.DIFF, received, stages(config.filters, config.wire_dtype, differs=False), exact)
