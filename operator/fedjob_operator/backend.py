@@ -54,6 +54,9 @@ class Backend(Protocol):
     async def connect(self) -> None:
         """Connect."""
 
+    async def explain_outdated_crds(self) -> str | None:
+        """Return why the store cannot hold all fields of this release, None if it can. Raises ApiError."""
+
     async def close(self) -> None:
         """Close all connections."""
 

@@ -1,8 +1,8 @@
 """Installation check: `python -m fedjob_operator.install_check`, which `helm test` runs in a pod.
 
-Submits jobs as dry runs: the API server must accept a valid one, and reject an invalid one by the name of
-its field. Then checks that an operator replica holds the lease and works, which the leader states on its Lease.
-At a site in another cluster, which has no FederatedJobs, it checks only the leader. Prints a line per check, and
+Checks that the CRDs have every field of this release. Submits jobs as dry runs: the API server must accept a valid
+one, and reject an invalid one by the name of its field. Then checks that an operator replica holds the lease and works,
+which the leader states on its Lease. A site in another cluster has no FederatedJobs to submit. Prints a line per check, and
 exits with 1 if any fails. Checks that may yet pass are retried for a while: the operator may be starting, and
 network policies may admit a pod only moments after its start.
 """
@@ -26,6 +26,7 @@ from typing import Any
 from fedjob.base.text.sanitize import one_line
 
 from . import names
+from .crds import served
 from .kube.lease import read_why_not_ready
 from .names import OPERATOR_LEASE as LEASE_NAME
 
@@ -72,6 +73,16 @@ def _json(text: bytes) -> Any:
         return json.loads(text)
     except ValueError:
         return {"message": text[:200].decode(errors="replace")}
+
+
+def crds(api: Api, kinds: Sequence[names.Kind]) -> str:
+    """Check that the CRDs of these kinds have every field of this release."""
+    code, document = api.call("GET", served.OPENAPI_PATH)
+    if code not in (200, 404):
+        raise Silent(f"cannot read {served.OPENAPI_PATH}: {code} {document.get('message')}")
+    if why := served.explain_outdated(document, kinds):
+        raise Wrong(why)
+    return "the CRDs have every field of this release"
 
 
 def good_job(api: Api, namespace: str) -> str:
@@ -175,6 +186,7 @@ def _passes(check: Callable[[], str], end: float) -> tuple[bool, str]:
 
 def _of_hub(api: Api, namespace: str, operator_url: str) -> list[Callable[[], str]]:
     return [
+        lambda: crds(api, served.HUB_KINDS),
         lambda: good_job(api, namespace),
         lambda: bad_job(api, namespace),
         lambda: leader(api, namespace, datetime.now(UTC)),
@@ -184,7 +196,11 @@ def _of_hub(api: Api, namespace: str, operator_url: str) -> list[Callable[[], st
 
 def _of_site(api: Api, namespace: str) -> list[Callable[[], str]]:
     renewals: set[str] = set()
-    return [lambda: renewed(api, namespace, renewals), lambda: leader(api, namespace, datetime.now(UTC))]
+    return [
+        lambda: crds(api, served.SITE_KINDS),
+        lambda: renewed(api, namespace, renewals),
+        lambda: leader(api, namespace, datetime.now(UTC)),
+    ]
 
 
 def main() -> int:

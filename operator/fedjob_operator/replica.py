@@ -1,10 +1,11 @@
 """One replica of the operator: leader election, lists, watches and reconciles, for the hub's program and a site's.
 
-A replica opens its ports, waits for the lease, lists all objects, then watches and reconciles. If any of its tasks
-ends, the process exits and the kubelet restarts it: a relist restores all its state.
+A replica opens its ports, checks the CRDs, waits for the lease, lists all objects, then watches and reconciles. If any
+of its tasks ends, the process exits and the kubelet restarts it: a relist restores all its state.
 
 A replica on standby is ready, or a rolling update would never end. A leader is ready while its watches are established.
-If they stay down, it fails its liveness probe and releases the lease on its way out.
+If they stay down, it fails its liveness probe and releases the lease on its way out. A replica that finds outdated CRDs
+is not ready and does not ask for the lease, so that a rolling update leaves the previous leader at work.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ log = logging.getLogger(__name__)
 
 _REFUSALS_SECONDS = 5.0
 _READINESS_SECONDS = 5.0
+_CRD_SECONDS = 5.0
 Task = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -100,6 +102,7 @@ class Replica:
         self._audit = AuditLogs(backend.audit_cluster, self.store, settings, self.queue.add)
         self._watches = WatchState(time.monotonic)
         self._listed = False
+        self._crd_problem: str | None = "the CRDs are not checked yet"
 
     @property
     def leading(self) -> bool:
@@ -117,7 +120,7 @@ class Replica:
         """Run until `stop` is set. Raises the error of the first task that ends. metrics_host: None for every address."""
         await self._backend.connect()
         self.health.problems += [self._describe_dead_watches, self._watches.why_hopeless]
-        self.health.why_not_ready = lambda: self._why_not_working() if self.leadership.leading else ""
+        self.health.why_not_ready = self._why_not_ready
         self.health.before_scrape = self._measure
         self.health.leading = lambda: self.leading
         self.metrics.observe_store(self.store)
@@ -145,6 +148,7 @@ class Replica:
 
     async def _lead(self, program: Program) -> None:
         """Wait for the lease, then list, watch and reconcile until one of the tasks ends."""
+        await self._wait_for_crds()
         await self.leadership.acquire()
         self.metrics.leader.set(1)
         hold = asyncio.create_task(self.leadership.hold())
@@ -185,6 +189,28 @@ class Replica:
             *(task() for task in program.leading),
         )
 
+    async def _wait_for_crds(self) -> None:
+        """Return once the CRDs have every field of this release."""
+        while True:
+            level = logging.ERROR
+            try:
+                problem = await self._backend.explain_outdated_crds()
+            except ApiError as e:
+                level = logging.WARNING
+                problem = f"cannot check the CRDs: {e}"
+            if problem and problem != self._crd_problem:
+                log.log(level, "not ready; retrying every %.0f s", _CRD_SECONDS, extra={"why": problem})
+            self._crd_problem = problem
+            if problem is None:
+                return
+            await asyncio.sleep(_CRD_SECONDS)
+
+    def _why_not_ready(self) -> str:
+        """Return why this replica is not ready, "" if it works or is on standby."""
+        if self.leadership.leading:
+            return self._why_not_working()
+        return self._crd_problem or ""
+
     def _why_not_working(self) -> str:
         """Return what keeps this replica from doing a leader's work, "" if nothing."""
         if not self._listed:
@@ -200,7 +226,7 @@ class Replica:
         logged = ""
         while True:
             await asyncio.sleep(_READINESS_SECONDS)
-            why = self.health.why_not_ready()
+            why = self._why_not_working() if self.leadership.leading else ""
             if why and previous and why != logged:
                 log.error("the leader is not ready", extra={"why": why})
                 logged = why

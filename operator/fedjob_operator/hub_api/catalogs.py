@@ -32,7 +32,6 @@ log = logging.getLogger(__name__)
 
 _LOOK_SECONDS = 2.0
 _RETRY_SECONDS = 60.0
-_DENIED_SECONDS = 3600.0  # a Role of an earlier release lacks the permission, and steady 403s raise an alert
 _BURST_BYTES = 4 * 2**20
 _SITE_UID = f"{names.GROUP}/site-uid"  # annotation; a new site of the same name inherits nothing
 
@@ -109,8 +108,10 @@ class Catalogs:
         store = self.access.store
         allowed = {namespace for site in store.sites() for namespace in site.allowed}
         of_teams = allowed | store.namespaces_of(names.FEDERATED_JOB.name)
-        only_of_sites = store.namespaces_of(names.SITE_POLICY.name) - of_teams
-        return set(self.access.spaces()) - only_of_sites
+        of_sites = store.namespaces_of(names.SITE_POLICY.name) | {
+            site.namespace for site in store.sites() if site.namespace
+        }
+        return set(self.access.spaces()) - (of_sites - of_teams)
 
     async def _list(self, namespace: str) -> None:
         """Find the objects of an earlier leader, and those that others have changed. namespace: "" for all."""
@@ -120,7 +121,7 @@ class Catalogs:
             async for raws, _ in self.cluster.pages(names.SITE_CATALOG, namespace, accept=METADATA):
                 found |= {(raw["metadata"]["namespace"], raw["metadata"]["name"]): _identify(raw) for raw in raws}
         except ApiError as e:
-            self._list_at[namespace] = time.monotonic() + (_DENIED_SECONDS if e.status == 403 else _RETRY_SECONDS)
+            self._list_at[namespace] = time.monotonic() + _RETRY_SECONDS
             self._unlisted.add(namespace)
             self._log_once(namespace, e)
             return
@@ -184,6 +185,8 @@ class Catalogs:
         if namespace not in self._failing:
             self._failing.add(namespace)
             facts = {"namespace": namespace, "error": one_line(str(error), 512)}
+            if error.status == 403:
+                facts["remedy"] = "give the operator the Roles of its version, as `helm upgrade` does"
             # A site may allow a namespace that does not exist yet.
             log.log(logging.INFO if error.gone else logging.WARNING, "cannot store catalogs; retrying", extra=facts)
 

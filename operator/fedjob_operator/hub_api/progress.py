@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -228,20 +227,6 @@ def answer(job: Raw, attempt: int) -> dict[str, Any]:
 def _why_gone(site: Raw) -> Failure:
     reason = SCRIPT_ENDED if site["state"] == "Finished" else site.get("reason") or site["state"]
     return Failure(reason, one_line(site.get("message") or "", _MAX_WHY))
-
-
-def for_earlier_definitions(wanted: Manifest) -> list[Manifest]:
-    """Return a report without the fields that the CustomResourceDefinitions lack: those of fedjob 0.3, then of 0.2."""
-    of_0_3 = _without(wanted, of_sites=("trainingReason", "missedReason"))
-    of_0_2 = _without(of_0_3, of_sites=("scriptLog",), of_progress=("warnings", "privacy"))
-    return [of_0_3, of_0_2]
-
-
-def _without(wanted: Manifest, of_sites: Collection[str], of_progress: Collection[str] = ()) -> Manifest:
-    status = wanted["status"]
-    sites = [{key: value for key, value in site.items() if key not in of_sites} for site in status["sites"]]
-    told = {key: value for key, value in status["progress"].items() if key not in of_progress}
-    return {**wanted, "status": {**status, "sites": sites, "progress": told}}
 
 
 def without_metrics(wanted: Manifest) -> Manifest:

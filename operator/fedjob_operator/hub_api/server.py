@@ -238,7 +238,7 @@ class Endpoint:
         except ApiError as e:
             job = f"{request.match_info['namespace']}/{request.match_info['name']}"
             log.warning("cannot store a JobReport: %s; the server will retry", e, extra={"job": job})
-            return _describe_error(503, f"the API server answers {e.status}; upgrade the CRDs and the operator's Roles")
+            return _describe_error(503, f"the API server answers {e.status}; see the operator's log")
         return web.json_response({})
 
     async def _store_report(self, request: web.Request) -> None:
@@ -267,17 +267,12 @@ class Endpoint:
         A report that the API server rejects for good is only logged, as the server still needs the
         response: it says whether to pause.
         """
-        forms = [manifest]
-        for earlier in progress.for_earlier_definitions(manifest):
-            if earlier != forms[-1]:
-                forms.append(earlier)
-        for wanted in (*forms, progress.without_metrics(forms[-1])):
+        for wanted in (manifest, progress.without_metrics(manifest)):
             try:
                 await self.cluster.apply(wanted, status=True, manager=names.PROGRESS_MANAGER)
                 return "written"
             except ApiError as e:
-                unknown_field = "field not declared in schema" in e.message  # its status is 500
-                if e.conflict or not (e.refused or unknown_field):
+                if not e.refused:
                     raise
                 job = f"{manifest['metadata']['namespace']}/{manifest['metadata']['name']}"
                 log.error("the API server rejected a progress report: %s", e, extra={"job": job})

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 
-from ..settings import Settings
+from ..crds import served
+from ..settings import HUB, Settings
 from ..telemetry.metrics import Metrics
 from . import watch
 from .client import ApiServer
@@ -20,6 +21,7 @@ class KubernetesBackend:
     def __init__(self, settings: Settings, metrics: Metrics, kubeconfig: str) -> None:
         self._metrics = metrics
         self._kubeconfig = kubeconfig
+        self._kinds = served.HUB_KINDS if HUB in settings.controllers else served.SITE_KINDS
         self.free = ApiServer(metrics, may_write=lambda: None)
         self.leader = Leadership(
             self.free, settings.namespace, settings.identity, settings.lease_seconds, time.monotonic, (ApiError,)
@@ -33,6 +35,10 @@ class KubernetesBackend:
         await self.cluster.open(self._kubeconfig)
         await self.free.open(self._kubeconfig)
         await self.audit_cluster.open(self._kubeconfig, connections=0)
+
+    async def explain_outdated_crds(self) -> str | None:
+        """See `Backend.explain_outdated_crds`."""
+        return served.explain_outdated(await self.free.get_openapi(served.OPENAPI_PATH), self._kinds)
 
     async def close(self) -> None:
         """See `Backend.close`."""

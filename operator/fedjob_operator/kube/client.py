@@ -25,6 +25,7 @@ from .cluster import JSON, ApiError
 _PAGE = 200
 _TIMEOUT_SECONDS = 30.0
 _CONNECTIONS = 32
+_OPENAPI = Kind("OpenAPI", "", "v3", "openapi")  # names its requests in errors and metrics
 
 
 class Calls(Protocol):
@@ -78,6 +79,16 @@ class ApiServer:
         """See `Cluster.find`."""
         page = await self._call("GET", kind, kind.path(namespace), [("fieldSelector", f"metadata.name={name}")])
         return next(({"apiVersion": kind.api_version, "kind": kind.name, **item} for item in page["items"]), None)
+
+    async def get_openapi(self, path: str) -> Raw:
+        """Return the OpenAPI document of an API group, which is empty if the group is not served."""
+        try:
+            document: Raw = await self._call("GET", _OPENAPI, path)
+        except ApiError as e:
+            if not e.gone:
+                raise
+            return {}
+        return document
 
     async def try_watch(self, kind: Kind, namespace: str) -> None:
         """Open a watch and close it at once, to find out whether it is permitted."""

@@ -18,6 +18,6 @@ async def named(cluster: Cluster, namespace: str, words: str) -> str:
         return words
     try:
         return refusal.with_limit_ranges(words, await cluster.objects(names.LIMIT_RANGE, namespace))
-    except ApiError as e:  # the Role of an earlier chart lacks the permission
+    except ApiError as e:  # the refusal is reported all the same
         log.debug("cannot list LimitRanges", extra={"error": str(e)})
         return words

@@ -120,6 +120,9 @@ class SqliteBackend:
     async def connect(self) -> None:
         """Do nothing: the database is open."""
 
+    async def explain_outdated_crds(self) -> None:
+        """Find nothing: the database holds any field."""
+
     async def close(self) -> None:
         """Do nothing: its owner closes the database."""
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from .quantity import number
 
+APPLY_CRDS: Final = "kubectl apply --server-side --force-conflicts -f crds/"
 _BEFORE_ADVICE = "; "
 _MOST_CHARACTERS: Final = 600  # of the API server's words, so that the advice fits into a site's message
 _SIZE: Final = "spec.server.storage.size"
@@ -25,6 +26,9 @@ _BOUND: Final = re.compile(
 _RATIO: Final = re.compile(r"(?P<name>[\w./-]+) max limit to request ratio per (?P<type>\w+) is (?P<amount>[^\s,]+)")
 _ABOVE_DEFAULT: Final = re.compile(r"must be less than or equal to (?P<name>\S+) limit(?: of (?P<amount>[\w.]*\w))?")
 _UNEQUAL: Final = re.compile(r"non overcommitable resources|must be equal to \S+ limit")
+_UNDECLARED: Final = re.compile(r" \.(spec\S{1,256}): field not declared in schema")
+_UNKNOWN: Final = re.compile(r'unknown field \\?"(spec[^"\\]{1,256})')
+_OWN_POLICY: Final = re.compile(r"ValidatingAdmissionPolicy '[^']*operator-children")
 _RULE: Final = re.compile("denied (?:the )?request(.*)", re.DOTALL)
 _REASONS: Final = (
     ("QuotaExceeded", re.compile("exceeded quota|failed quota|insufficient quota")),
@@ -157,6 +161,8 @@ def _advice(words: str, fields: Fields) -> list[str]:
         return [advice]
     if "violates PodSecurity" in words:
         return [_for_pod_security(words, fields)]
+    if _OWN_POLICY.search(words):
+        return ["apply the admission policies of the operator's version, as `helm upgrade` does"]
     if "failed calling webhook" in words:
         return ["repair that webhook, or exempt the namespace from it"]
     return list(_for_a_rule(words, fields))
@@ -256,6 +262,6 @@ def _for_a_rule(words: str, fields: Fields) -> Iterator[str]:
 
 
 def unknown_field(message: str) -> str:
-    """Return the path of the field for which the API server rejects a server-side apply as unknown, else ""."""
-    found = re.search(r" \.(spec\S{1,256}): field not declared in schema", message)
+    """Return the path of the field for which the API server rejects an apply or a strict patch as unknown, else ""."""
+    found = _UNDECLARED.search(message) or _UNKNOWN.search(message)
     return found[1] if found else ""

@@ -79,8 +79,3 @@ def read_deciding_rule(reason: str, message: str) -> dict[str, Any]:
 
 
 # ---------------------------------------------------------------------------------------------------- installations
-
-
-def forbids_other_sites(refusal: str) -> bool:
-    """Return whether the API server quotes the rule of fedjob 0.2's definitions that a job's sites never change."""
-    return "the names of sites" in refusal

@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from .. import __version__
 from ..api import refusal
 from ..base.text.sanitize import one_line
 from ..errors import FedJobError
@@ -93,7 +94,7 @@ class ApiFailure(Exception):  # noqa: N818 - a response
     @property
     def passing(self) -> bool:
         """Whether the error is transient: the API server or the node behind it is down or overloaded."""
-        return self.status == 429 or self.status >= 500
+        return self.status == 429 or (self.status >= 500 and not self.unknown_field)
 
     @property
     def denial(self) -> Denial | None:
@@ -121,7 +122,10 @@ def explained(failure: ApiFailure, server: str, lacking: Sequence[Right] = ()) -
     if failure.no_such_kind and "fedjob.dev" in failure.what:
         return f"{server} does not know FederatedJobs; install fedjob there, or choose another --context"
     if failure.unknown_field:
-        return f"{one_line(failure.unknown_field)}: the hub does not know this field; remove it, or upgrade the hub"
+        return (
+            f"{one_line(failure.unknown_field)}: the cluster's CRDs are older than fedjob {__version__}, and lack this "
+            f"field; ask its administrator to upgrade fedjob there, with the CRDs: {refusal.APPLY_CRDS}"
+        )
     if failure.status == 422 and _WHOLE_OBJECT in said:  # a rule of the definitions, and no matter of rights
         return f"the cluster refused to {failure.what.partition(' (')[0]}: {said.partition(_WHOLE_OBJECT)[2]}"
     if failure.status in (400, 403, 422):

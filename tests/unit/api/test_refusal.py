@@ -45,6 +45,7 @@ RANGES = [
     ("failed quota: q: must specify limits.cpu", FIXED, "; add a LimitRange with defaults, or change spec.hard of ResourceQuota q"),
     ("exceeded quota: q, requested: pods=1, used: x", FIXED, "raise spec.hard of ResourceQuota q"),
     ("maximum cpu usage per Container is 1, but limit is 2", FIXED, "spec.limits of the LimitRange"),
+    ("ValidatingAdmissionPolicy 'fedjob-operator-children.hub' with binding 'b' denied request: no", CLIENT, "apply the admission policies"),
     (WEBHOOK + "not today", FIXED, "exempted"),
     (WEBHOOK + "label " * 500, CLIENT, "spec.pods.labels"),
 ])  # fmt: skip

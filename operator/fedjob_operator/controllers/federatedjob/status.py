@@ -46,7 +46,7 @@ _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
-    "startWhen", "missingSites",
+    "startWhen", "missingSites", "failureValues",
 )  # fmt: skip
 
 
@@ -84,9 +84,6 @@ def compose(facts: StatusInput) -> Plan:
         return NOTHING
     if facts.memory.verdict is not None:  # server-side apply would remove what was taken from the server's pod
         status |= {key: before[key] for key in _REPORTED if key in before} | missed
-        # Not among `_KEYS`: definitions of an earlier release drop the field, so the status would never be the same.
-        if facts.memory.verdict.values:
-            status["failureValues"] = dict(facts.memory.verdict.values)
     else:
         status |= continuation.last_report(before, facts.memory)
     others = [condition for condition in conditions if condition["type"] != "Degraded"]
@@ -241,6 +238,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "runningTime": _time(memory.running_at),
         "completionTime": _time(memory.ended_at),
         "duration": seconds_text(round(memory.active_seconds(memory.ended_at))) if memory.ended_at else None,
+        "failureValues": dict(memory.verdict.values) if memory.verdict is not None and memory.verdict.values else None,
         "failure": memory.verdict.reason if memory.verdict is not None and not memory.verdict.complete else None,
         "suspendedTime": _time(memory.suspended_since),
         "suspendedSeconds": int(memory.suspended_seconds),

@@ -6,7 +6,6 @@ from typing import Any
 
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.workflows import read_rounds
-from ...base.earlier_messages import forbids_other_sites
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
 from ...jobfile import JobFileError, site_state
@@ -23,7 +22,6 @@ from .manifest import stored
 from .submitter import preview
 
 _CALIBRATION = "spec.privacy.differential.calibration: "  # the API server names the field whose rule is violated
-_FIELD = "resumeAfterAttempt"
 
 
 async def resume(cluster: Connection, job: Raw) -> None:
@@ -33,10 +31,7 @@ async def resume(cluster: Connection, job: Raw) -> None:
     if not (_has_failed(job) or job["spec"].get("suspend")):
         announce(f"{name} is not suspended")
         return
-    try:
-        patched = await patch(cluster, job, _request(job))
-    except ApiFailure as e:
-        raise _explained(e, job) from None
+    patched = await patch(cluster, job, _request(job))
     await _tell(cluster, job, patched)
 
 
@@ -44,8 +39,8 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
     """Apply a file to a suspended or failed job, report what changes, and continue the job. Return it."""
     cluster.namespace = document["metadata"]["namespace"]
     job = await _stopped(cluster, await find(cluster, document["metadata"]["name"]))
-    # A failed job is changed and resumed at once, or a shorter TTL could delete it in between. Earlier definitions
-    # accept changes of a suspended one only while it stays so.
+    # A failed job is changed and resumed at once, or a shorter TTL could delete it in between. The CRD accepts
+    # some changes of a suspended one only while it stays so.
     request = _request(job) if _has_failed(job) else {"suspend": bool(job["spec"].get("suspend"))}
     document = {**document, "spec": {**document["spec"], **request}}
     try:
@@ -63,7 +58,7 @@ async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:
     except ApiFailure as e:
         if e.status == 422 and _CALIBRATION in e.message:
             _changes(job, document, document)  # names the epsilon, which the API server cannot compute
-        raise _explained(e, job) from None
+        raise
     latest = await _tell(cluster, job, latest, from_start=any(change.repeats == "AllRounds" for change in found))
     if text := expiry(latest):
         notify(text)
@@ -106,7 +101,7 @@ def _completed(job: Raw) -> int:
 
 def _request(job: Raw) -> dict[str, Any]:
     """Return the fields of the spec that continue a job."""
-    return {"suspend": False} | ({_FIELD: job["status"]["attempt"]} if _has_failed(job) else {})
+    return {"suspend": False} | ({"resumeAfterAttempt": job["status"]["attempt"]} if _has_failed(job) else {})
 
 
 def _check(job: Raw) -> None:
@@ -185,16 +180,3 @@ def mind_site_state(before: Raw, after: Raw) -> None:
     if lost:
         notify(site_state.warning(lost))
     notify("a site keeps its script's state only if its SitePolicy has pods.stateClaim")
-
-
-def _explained(failure: ApiFailure, job: Raw) -> Exception:
-    """Return the error for a hub whose definitions are of an earlier release; any other as it is."""
-    if failure.unknown_field == f"spec.{_FIELD}" or f'unknown field "spec.{_FIELD}"' in failure.message.replace(
-        "\\", ""
-    ):
-        what = f"continue a failed job ({call('download', job)} --checkpoint saves its model)"
-    elif forbids_other_sites(failure.message) and failure.status == 422:
-        what = "add or remove sites (workflow.type, model and server.aggregators never change)"
-    else:
-        return failure
-    return ClusterError(f"the hub's CustomResourceDefinitions are too old to {what}; upgrade them and the hub")

@@ -15,12 +15,10 @@ from ...jobfile import validate
 from ...trust.approvals.scope import is_pinned
 from ...trust.policy.assignment import DEFAULT_IMAGE
 from ..client import Connection
-from ..errors import ApiFailure
 from ..events import notify
 from ..jobs import Raw, has_failed, verdict
 from ..runtime_image import find_runtime_image
 from .study_scope import count_approvals, declare_scope, list_outliers
-from .submitter import preview
 
 Document = dict[str, Any]
 _IN_A_REGISTRY = re.compile(r"(?P<host>[^/]*[.:][^/]*)/(?P<repository>[^:@]+)(:(?P<tag>[^:@/]+))?")
@@ -36,7 +34,7 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
         if before is not None:
             _keep_scope(document, before)
     if len(jobs) > 1 and new and not _read_scope(new[0]):
-        await _add_scope(cluster, documents, new, series)
+        _add_scope(documents, new, series)
 
     # A job that stands still may continue with a corrected image.
     stopped = [document for document, before in jobs if before and is_stopped(before)]
@@ -72,17 +70,11 @@ def _keep_scope(document: Document, before: Raw) -> None:
         declared.setdefault("pinnedImage", earlier["pinnedImage"])
 
 
-async def _add_scope(cluster: Connection, documents: Sequence[Document], new: Sequence[Document], title: str) -> None:
+def _add_scope(documents: Sequence[Document], new: Sequence[Document], title: str) -> None:
     declared = declare_scope([validate(each) for each in documents])
-    studies = [{"title": title, **each["spec"].get("study", {}), "scope": copy.deepcopy(declared)} for each in new]
-    try:
-        await preview(cluster, {**new[0], "spec": {**new[0]["spec"], "study": studies[0]}}, {"spec": {}})
-    except ApiFailure as e:  # submitting the job reports any other error
-        if e.unknown_field.startswith("spec.study"):
-            notify("study   each job needs its own approval, as the hub is of an earlier release")
-            return
-    for document, study in zip(new, studies, strict=True):
-        document["spec"]["study"] = study
+    for document in new:
+        spec = document["spec"]
+        spec["study"] = {"title": title, **spec.get("study", {}), "scope": copy.deepcopy(declared)}
 
 
 async def _pin_images(documents: Sequence[Document], default_image: str) -> None:

@@ -10,13 +10,12 @@ from ...jobfile import JobFileError, validate
 from ...trust.policy.assignment import requested
 from ..access.identity import look_up_user
 from ..client import APPLY, FIELD_MANAGER, Connection
-from ..errors import ApiFailure
 from ..events import notify
 from ..jobs import Raw
 
 
 async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | None) -> tuple[int, Raw]:
-    """Apply a job with spec.submitter, if the hub can take it. Return the HTTP code and the job.
+    """Apply a job with spec.submitter. Return the HTTP code and the job.
 
     before: the job as it is on the cluster. If it has changed since, this raises ApiFailure with the code 409.
     """
@@ -25,21 +24,16 @@ async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | N
     if (user := await _whoami(cluster)) is None:
         return await _apply(cluster, unnamed)
     named: dict[str, Any] = {**document, "spec": {**spec, "submitter": user}}
-    try:
-        if before is not None:
-            named["metadata"] = {**named["metadata"], "resourceVersion": before["metadata"]["resourceVersion"]}
-            # An apply keeps the fields that others have added, which would then run under this user's name.
-            taken_over = before["spec"].get("submitter") != user
-            if taken_over and not _asks_the_same((await _apply(cluster, named, ("dryRun", "All")))[1], document):
-                return await _without_name(cluster, unnamed)
-        status, job = await _apply(cluster, named)
-        if before is None and status != 201 and not _asks_the_same(job, document):  # another user was faster
+    if before is not None:
+        named["metadata"] = {**named["metadata"], "resourceVersion": before["metadata"]["resourceVersion"]}
+        # An apply keeps the fields that others have added, which would then run under this user's name.
+        taken_over = before["spec"].get("submitter") != user
+        if taken_over and not _asks_the_same((await _apply(cluster, named, ("dryRun", "All")))[1], document):
             return await _without_name(cluster, unnamed)
-        return status, job
-    except ApiFailure as e:
-        if e.unknown_field != "spec.submitter":
-            raise
-        return await _apply(cluster, unnamed)  # the hub has the definitions of an earlier release
+    status, job = await _apply(cluster, named)
+    if before is None and status != 201 and not _asks_the_same(job, document):  # another user was faster
+        return await _without_name(cluster, unnamed)
+    return status, job
 
 
 async def preview(cluster: Connection, document: Raw, before: Raw) -> Raw:

@@ -76,7 +76,7 @@ async def _get_policy(cluster: Connection) -> Raw:
 async def _find_defaults(cluster: Connection, policy: Raw) -> Raw:
     """Return status.podDefaults of the policy, completed from the operator's pod.
 
-    The operator of a site in another cluster names no image there, and those of earlier releases write no such field.
+    The operator of a site in another cluster names no image there, and the policy may be gone or unreadable.
     """
     published: Raw = (policy.get("status") or {}).get("podDefaults") or {}
     if published.get("images"):

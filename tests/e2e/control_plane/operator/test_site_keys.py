@@ -2,27 +2,20 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
-from fedjob.local.ports import reserve_port
 from fedjob.trust.security import cards
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
-from harness import releases
 from harness.kubernetes import pages
-from harness.kubernetes.control_plane import ADMIN, OPERATOR, ControlPlane, control_plane
-from harness.kubernetes.kube import Kube, RefusedError, until
-from harness.kubernetes.replica import begin
+from harness.kubernetes.control_plane import ControlPlane
+from harness.kubernetes.kube import until
 from harness.kubernetes.site_keys import GUIDE, SiteAdmin
 
-from ...conftest import BINARIES, install
-from .conftest import SYSTEM, Kubelet, allow_all, grant_rights
+from .conftest import Kubelet
 
 SWARM = {"type": "Swarm", "rounds": 3}
 
@@ -75,47 +68,3 @@ def test_a_jobs_key_outlasts_certificates_and_operators_but_not_its_assignment(
 def _judged(site_job: Any, allowed: int) -> bool:
     current = site_job["status"]["observedGeneration"] == site_job["metadata"]["generation"]
     return bool(current and site_job["spec"]["restarts"]["allowed"] == allowed)
-
-
-@pytest.fixture
-def old_plane(tmp_path: Path) -> Iterator[ControlPlane]:
-    """A control plane with the definitions, Roles and admission policies of the last release."""
-    old = releases.unpack("20a10a60", tmp_path / "old")
-    with control_plane(Path(os.environ[BINARIES])) as made:
-        for path in sorted((old / "crds").glob("*.yaml")):
-            install(made.user(ADMIN), yaml.safe_load(path.read_text()))
-        grant_rights(made.user(ADMIN), old)
-        yield made
-
-
-@pytest.mark.nightly
-def test_jobs_run_with_the_definitions_and_admission_policies_of_the_last_release(
-    old_plane: ControlPlane, tmp_path: Path
-) -> None:
-    site, admin = SiteAdmin(old_plane, "default", tmp_path), old_plane.user(ADMIN)
-    admin.create(names.FEDERATED_SITE, SYSTEM, "a", spec={"approved": True, "allowedNamespaces": ["default"]})
-    allow_all(admin, "default")
-    site.allow_swarm()
-    until("the admission policies", lambda: _refuses_site_keys(old_plane.user(OPERATOR)))
-    arguments = ["--namespace", SYSTEM, "--identity", "new", "--runtime-image", "example/runtime:1"]
-    operator = begin(arguments, old_plane.kubeconfig(OPERATOR), tmp_path / "log", reserve_port(), reserve_port())
-    try:
-        spec = {"workflow": SWARM, "trainer": {"files": {"train.py": ""}}, "sites": [{"name": "a"}]}
-        admin.create(names.FEDERATED_JOB, "default", "swarm", spec=spec)
-        kubelet = Kubelet(admin, "default")
-        kubelet.run(SERVER, 1)
-        [pod] = kubelet.run(CLIENT, 1)
-        assert site.card(pod).signed_by() == ""
-        until("the status", lambda: (site.status.get("activeJobs"), site.reason()) == (1, "SiteKeyRefused"))
-        assert "upgrade the CRDs" in operator.log.read_text()
-    finally:
-        operator.kill()
-
-
-def _refuses_site_keys(operator: Kube) -> bool:
-    try:
-        secret = {"metadata": {"name": names.SITE_KEY_SECRET}}
-        operator.call("POST", names.SECRET.path("default"), secret, dryRun="All")
-    except RefusedError as e:
-        return "ValidatingAdmissionPolicy" in e.message
-    return False

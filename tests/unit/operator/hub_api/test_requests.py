@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 import pytest
 
 from fedjob.trust.security import certificates
-from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources import link
 from harness.hub_link import CLUSTER, DIGEST, NAMESPACE, WEEK, Hub, lower, run
 
@@ -38,7 +37,7 @@ def test_a_revoked_or_deleted_site_is_refused_before_it_sends_a_body(path):
 
 
 def test_a_costly_request_gets_one_short_error():
-    start = b'{"cluster": "uid-fedjob", "version": "1", '
+    start = b'{"cluster": "uid-fedjob", "version": "1.0", '
     bodies = {
         start + b'"held": [' + b"{}," * 300_000 + b"{}]}": "more than 65536 JSON values",
         start + b'"held": [' + b"{}," * 30_000 + b"{}]}": "held: Value error, expected a list of at most 2048",
@@ -82,11 +81,10 @@ def test_a_bad_report_or_site_job_does_not_fail_the_others_and_text_is_sanitized
             hub.assign("a", uid)
         hub.assign("a", "unreadable", fieldOfALaterVersion=1)
         reports = [held("bad", conditions=5), held("good", run=2, trustBundle="\u202e")]
-        status, said = await hub.sync(site, held=reports, version="\x1b[2J")
+        status, said = await hub.sync(site, held=reports)
         assert (status, said["again"], [one["name"] for one in said["assign"]]) == (200, [], ["a-new"])
         stored = hub.objects.jobs()["good"]["status"]
         assert (stored["run"], stored["trustBundle"], "status" in hub.objects.jobs()["bad"]) == (2, "\\u202e", False)
-        assert hub.registry.site("a").connection.version == "\\x1b[2J"
 
     run(scenario())
 
@@ -136,7 +134,7 @@ def test_reports_that_take_long_to_check_are_stored_a_few_at_a_time(monkeypatch)
         conditions = [{**condition, "type": f"T{number}"} for number in range(16)]
         for uid in jobs:
             hub.assign("a", uid)
-        asked = {"cluster": CLUSTER, "version": "1", "held": [held(uid, conditions=conditions) for uid in jobs]}
+        asked = {"cluster": CLUSTER, "version": "1.0", "held": [held(uid, conditions=conditions) for uid in jobs]}
         _, said = await hub.send(site, link.SYNC, json.dumps(asked, ensure_ascii=False).encode())
         assert 0 < len(said["again"]) == 12 - hub.objects.written.count("SiteJob") < 12
 
@@ -188,49 +186,6 @@ def test_a_malformed_progress_report_is_refused(fields):
         assert (status, hub.objects.written) == (400, []), said
 
     run(scenario())
-
-
-def test_a_report_is_written_under_definitions_that_lack_warnings_and_script_logs():
-    def judge(manifest):
-        if "scriptLog" in manifest["status"]["sites"][0] or "warnings" in manifest["status"]["progress"]:
-            raise ApiError(500, "", '.status.sites[name="a"].scriptLog: field not declared in schema', "PATCH")
-
-    async def scenario():
-        hub = await Hub().start()
-        hub.objects.put("FederatedJob", "job", spec={})
-        hub.objects.judge = judge
-        server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
-        report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}, "sites": [{"name": "a", "scriptLog": "Sent"}]}
-        report["warnings"] = [{"reason": "ModelNotDelivered", "message": "a is absent"}]
-        path = f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress"
-        assert ((await hub.send(server, path, report, "PUT"))[0], hub.objects.written) == (200, ["FederatedJob"])
-
-    run(scenario())
-
-
-def test_a_report_keeps_its_warnings_under_definitions_that_only_lack_the_reasons_of_sites():
-    tried = []
-
-    def judge(manifest):
-        tried.append(manifest["status"])
-        if "trainingReason" in manifest["status"]["sites"][0]:
-            raise ApiError(500, "", '.status.sites[name="a"].trainingReason: field not declared in schema', "PATCH")
-
-    async def scenario():
-        hub = await Hub().start()
-        hub.objects.put("FederatedJob", "job", spec={})
-        hub.objects.judge = judge
-        server = hub.authority.issue("uid-job", None, ("server",), datetime.now(UTC), WEEK)
-        site = {"name": "a", "state": "Left", "message": "in any words", "cause": {"reason": "ScriptEnded"}}
-        report = {"job": {"name": "job", "uid": "uid-job", "attempt": 1}, "sites": [site]}
-        report["warnings"] = [{"reason": "ModelNotDelivered", "message": "a is absent"}]
-        path = f"/v1alpha1/namespaces/{NAMESPACE}/federatedjobs/job/progress"
-        assert ((await hub.send(server, path, report, "PUT"))[0], hub.objects.written) == (200, ["FederatedJob"])
-
-    run(scenario())
-    refused, written = tried
-    assert refused["sites"][0]["trainingReason"] == "ScriptEnded"
-    assert written["progress"]["warnings"]
 
 
 def test_the_path_of_a_progress_report_reaches_no_other_object_of_the_api_server():

@@ -14,27 +14,17 @@ from typing import Any
 import pytest
 import yaml
 
-from e2e.conftest import BINARIES, install
+from e2e.conftest import BINARIES
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
 from e2e.control_plane.operator.conftest import ROOT, sites_of
 from fedjob.cluster.client import Where, connected
 from fedjob.cluster.control.submitter import apply_as_submitter
 from fedjob.trust.policy import signing
 from fedjob_operator import names
-from fedjob_operator.kube.cache import Store
-from fedjob_operator.kube.client import ApiServer
-from fedjob_operator.resources import link
-from fedjob_operator.resources.trust import Trust
-from fedjob_operator.settings import Settings
-from fedjob_operator.site_link.registration import Registration
-from fedjob_operator.site_link.site_jobs import SiteJobs
-from fedjob_operator.telemetry.metrics import Metrics
-from harness import releases
 from harness.kubernetes import submitter_policy
-from harness.kubernetes.control_plane import ADMIN, SCIENTIST, ControlPlane, control_plane
+from harness.kubernetes.control_plane import SCIENTIST, ControlPlane
 from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, RefusedError, until
-from harness.kubernetes.samples import sample
 
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
@@ -178,40 +168,3 @@ def test_the_example_approves_a_signed_job_of_its_register_and_no_other(
     job = admin.get(JOB, namespace, "digits")
     elsewhere = [job["status"], operator.log.read_text(), *(admin.list(kind, namespace) for kind in (names.CONFIG_MAP, names.POD, names.EVENT))]  # fmt: skip
     assert not [site["name"] for site in job["spec"]["sites"] if site["token"][-40:] in str(elsewhere)]
-
-
-@pytest.mark.nightly
-def test_definitions_of_an_earlier_release_lose_the_submitter_and_refuse_a_token(
-    job_file: Path, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    old = releases.unpack("20a10a60", tmp_path_factory.mktemp("old"))
-    with control_plane(Path(os.environ[BINARIES])) as plane:
-        admin, kubeconfig = plane.user(ADMIN), plane.kubeconfig(ADMIN)
-        for path in sorted((old / "crds").glob("*.yaml")):
-            install(admin, yaml.safe_load(path.read_text()))
-
-        def run(*words: str, code: int = 0) -> str:
-            return releases.fedjob(ROOT, job_file.parent, *words, code=code)
-
-        for done in ("created", "unchanged"):
-            assert f"digits {done}" in run("submit", "job.yaml", "--kubeconfig", str(kubeconfig))
-        said = run("submit", "job.yaml", "--set", "privacy.metrics=Withhold", "--kubeconfig", str(kubeconfig), code=3)
-        assert "spec.privacy: the hub does not know this field" in said
-
-        async def assign(**fields: Any) -> str:
-            """Return what a site's operator of this version reports of an assignment."""
-            cluster = ApiServer(Metrics(), lambda: None)
-            await cluster.open(str(kubeconfig))
-            jobs = SiteJobs(cluster, Store(), Settings("default", "", "site"), lambda _: None)
-            spec = {key: value for key, value in sample("SiteJob")["spec"].items() if key != "approval"}
-            given = link.Assignment(name="digits", digest="0" * 64, spec={**spec, **fields})
-            known = Registration("hospital-a", "hub.example:8443", "hub.example", "", Trust("", ""))
-            await jobs.follow(link.Synced(epoch=1, assign=(given,)), known)
-            await cluster.close()
-            return str(jobs.report())
-
-        refused = asyncio.run(assign(submitter="author", token="a.b.c"))
-        assert "spec.token: the site's CustomResourceDefinitions lack this field" in refused
-        assert not admin.list(names.SITE_JOB)
-        asyncio.run(assign(submitter="author"))
-        assert admin.list(names.SITE_JOB)
