@@ -16,6 +16,7 @@ from datetime import UTC, datetime, timedelta
 import aiohttp
 import uvloop
 
+from fedjob import __version__
 from fedjob.api import limits
 from fedjob.trust.security import tls
 from fedjob_operator import names
@@ -174,7 +175,7 @@ class Hub:
 
     async def sync(self, credentials, **fields):
         """Send a site's report; see `send`."""
-        return await self.send(credentials, link.SYNC, {"cluster": CLUSTER, "version": "1", **fields})
+        return await self.send(credentials, link.SYNC, {"cluster": CLUSTER, "version": __version__, **fields})
 
     async def site(self, name, age=timedelta(0)):
         """Return the operator of an enrolled site, which is not running yet."""

@@ -37,6 +37,8 @@ class EnrolmentApi:
         def decide(spec: SiteSpec, known: Enrolment, now: datetime) -> Decision:
             if not enrolment.invites(spec, code):  # before a stranger's request for a certificate is parsed
                 return Decision(known, "InvalidCode", enrolment.INVALID)
+            if why := link.explain_unsupported_site(asked.version):  # before the code is bound to a key
+                return Decision(known, link.UNSUPPORTED, why)
             key = certificates.requested_key_digest(asked.request.encode())
             return enrolment.enrol(spec, known, code, key, asked.cluster, now)
 

@@ -9,12 +9,13 @@ import asyncio
 import contextlib
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from aiohttp import web
 
+from fedjob import __version__
 from fedjob.api import SiteJobSpec, limits
 from fedjob.api.v1alpha1.site import SentJob
 from fedjob.base.text.sanitize import one_line
@@ -123,7 +124,8 @@ class SiteApi:
         try:
             asked, held, again = await self._receive(site, peer, request)
             found = await self._changes(site, peer, asked, held)
-            return found.model_copy(update={"again": again, "catalog_digest": self.publications.get_digest(site)})
+            catalog_digest = self.publications.get_digest(site)
+            return found.model_copy(update={"again": again, "catalog_digest": catalog_digest, "version": __version__})
         finally:
             allowance.syncs -= 1
 
@@ -137,10 +139,11 @@ class SiteApi:
         await allowance.milliseconds.wait(0)
         with allowance.milliseconds.timed():
             asked = parse(link.Sync, text)
+        await self._check_version(site, peer, asked)
         epoch = await self._connect(site, peer, asked)
         with allowance.milliseconds.timed():
             self.publications.receive(site, asked)
-        again = await self._take(site, asked.held, asked.features)
+        again = await self._take(site, asked.held)
         if again:  # the site repeats them in its next request, for which it must not wait long
             self._waiting.pop(site, None)
             self.changed(site)
@@ -163,13 +166,27 @@ class SiteApi:
             news.clear()
             found = await self._difference(site, asked, held)
             if found is not None or self.clock() >= until or self._waiting.get(site) is not turn:
-                return found or link.Synced(epoch=asked.epoch, unknown=asked.unknown, paused=asked.paused or ())
+                return found or link.Synced(epoch=asked.epoch, unknown=asked.unknown, paused=asked.paused)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(until - self.clock()):
                     await news.wait()
             await self.registry.allowances[site].milliseconds.wait(0)
             if ((await self.registry.admit(site, peer, asked.cluster)).connection.epoch or 0) > asked.epoch:
                 raise _superseded()
+
+    async def _check_version(self, site: str, peer: Peer, asked: link.Sync) -> None:
+        """Raise Refusal if the site's release is not supported, after storing its version for the hub's users."""
+        why = link.explain_unsupported_site(asked.version)
+        if why is None:
+            return
+        there = await self.registry.admit(site, peer, asked.cluster)
+        facts = {"version": one_line(asked.version, 64), "uninstalled": asked.uninstalled or None}
+        connection = there.connection.model_copy(update=facts)
+        if connection != there.connection:
+            await self.registry.allowances[site].writes.wait()
+            await self.registry.write(there, connection=connection)  # after a conflict, the next request stores it
+            log.warning("rejected a site", extra={"site": site, "why": why})
+        raise Refusal(403, link.UNSUPPORTED, why)
 
     async def _connect(self, site: str, peer: Peer, asked: link.Sync) -> int:
         """Return the epoch of a site's connection. A new connection ends the earlier ones."""
@@ -191,12 +208,12 @@ class SiteApi:
 
     # ----------------------------------------------------------------------------------------------- reports
 
-    async def _take(self, site: str, held: tuple[link.Held, ...], features: Collection[str]) -> tuple[str, ...]:
+    async def _take(self, site: str, held: tuple[link.Held, ...]) -> tuple[str, ...]:
         """Store what a site reports about its jobs. Return those that it must repeat. No failure affects others."""
         told = {one.job: one for one in held if one.status}
         milliseconds, until = self.registry.allowances[site].milliseconds, self.clock() + limits.STORING_SECONDS.value
         reported = (job for job in (self._jobs(site) if told else ()) if job.job in told)
-        jobs = [job for job in reported if told[job.job].digest == _digest(job, features)]
+        jobs = [job for job in reported if told[job.job].digest == job.digest]
         again: list[str] = []
         failed: dict[str, Exception] = {}
         for number, job in enumerate(jobs):
@@ -239,15 +256,15 @@ class SiteApi:
         with self.registry.allowances[site].milliseconds.timed():
             jobs = {job.job: job for job in self._jobs(site)}
             there = self.registry.site(site)
-            changed = (job for uid, job in jobs.items() if held.get(uid) != _digest(job, asked.features))
-            assign = tuple(self._assignments(changed, asked.features))
+            changed = (job for uid, job in jobs.items() if held.get(uid) != job.digest)
+            assign = tuple(self._assignments(changed))
             paused = self.registry.store.select_restorable(held.keys() - jobs.keys(), site)
         remove, unknown = await self._update_sent_jobs(there, jobs, held.keys(), paused)
 
         current_trust = trust(self.registry.authority())
         gateway = self.registry.settings.gateway
         has_old_trust = asked.bundle != names.digest(current_trust.bundle, 16)
-        must_pause = asked.paused is not None and paused != set(asked.paused)
+        must_pause = paused != set(asked.paused)
         has_other_jobs = assign or remove or must_pause or unknown != set(asked.unknown)
         if not (has_other_jobs or has_old_trust or asked.address != gateway):
             return None
@@ -301,11 +318,11 @@ class SiteApi:
     def _jobs(self, site: str) -> list[SiteJob]:
         """Return the SiteJobs that a site should have: those of ended jobs stay for a while, for their logs."""
         jobs = sorted(self.registry.store.remote_jobs(site), key=lambda job: job.created, reverse=True)
-        # An older site cannot tell an ended job from a suspended one, and would ask for its approval for ever.
+        # One that has ended while it waited for approval has no logs.
         ended = [job for job in jobs if job.over and job.accepted[1] != "NeedsApproval"]
         return [*_running(jobs), *ended[:_MOST_ENDED]]
 
-    def _assignments(self, jobs: Iterable[SiteJob], features: Collection[str]) -> Iterator[link.Assignment]:
+    def _assignments(self, jobs: Iterable[SiteJob]) -> Iterator[link.Assignment]:
         """Yield as many assignments as a reply takes, without those that this version cannot read."""
         count = size_bytes = 0
         for job in jobs:
@@ -315,9 +332,7 @@ class SiteApi:
             try:
                 spec = SiteJobSpec.model_validate(raw["spec"], by_name=False)
                 has_ended = names.ENDED_ANNOTATION in (raw["metadata"].get("annotations") or {})
-                made = link.assignment(
-                    job.name, _digest(job, features), spec, features, complete=is_of_complete_job(raw), ended=has_ended
-                )
+                made = link.assignment(job.name, job.digest, spec, complete=is_of_complete_job(raw), ended=has_ended)
             except ValueError as e:
                 self._unreadable[job.uid] = version
                 facts = {"object": f"{job.namespace}/{job.name}", "site": job.site, "error": one_line(str(e), 512)}
@@ -330,18 +345,6 @@ class SiteApi:
 
     def _raw(self, job: SiteJob) -> Raw | None:
         return self.registry.store.raw(names.SITE_JOB.name, job.namespace, job.name)
-
-
-def _digest(job: SiteJob, features: Collection[str]) -> str:
-    """Return the digest of an assignment as a site gets it. A site whose features change gets it again."""
-    digest = job.digest
-    if job.named and link.SUBMITTER not in features:
-        digest = names.digest(f"{digest} unnamed", 64)
-    if job.described and link.STUDY not in features:
-        digest = names.digest(f"{digest} undescribed", 64)
-    if job.scoped and link.STUDY_SCOPE not in features:
-        digest = names.digest(f"{digest} unscoped", 64)
-    return digest
 
 
 def _running(jobs: list[SiteJob]) -> Iterator[SiteJob]:

@@ -4,13 +4,14 @@ The site sends every request, over HTTPS. In each `Sync` it tells all that it ha
 repeated and reordered requests therefore do no harm. A message may have fields that an older version does not know, but
 a `SiteJobSpec` may not: a site that cannot follow a part of an assignment must refuse it.
 
+Each side announces its version, and rejects a release that it does not support.
+
 Read a message with `parse`, which bounds the cost of an invalid one.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
 from typing import Annotated, Any, TypeVar
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
@@ -18,15 +19,14 @@ from pydantic.alias_generators import to_camel
 
 from fedjob.api import SiteJobSpec
 from fedjob.api.v1alpha1.fields import Count, DnsLabel, Note, Sha256Hex, Uid, Word
+from fedjob.base.releases import explain_unsupported
 from fedjob.base.text.sanitize import one_line
 
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
+UNSUPPORTED = "UnsupportedVersion"  # the reason with which either side rejects the other's release
 MOST_JOBS = 2048  # in one message
-SUBMITTER = "Submitter"  # a feature: the site takes spec.submitter
-DELIVER_MODEL = "DeliverModel"  # and spec.deliverModel
-STUDY = "Study"  # and spec.study
-STUDY_SCOPE = "StudyScope"  # and spec.study.scope
-FEATURES = (SUBMITTER, DELIVER_MODEL, STUDY, STUDY_SCOPE)
+FEATURES = ("Submitter", "DeliverModel", "Study", "StudyScope")  # a hub of 0.5.0 sends these parts only on request
+_LAST_UNANNOUNCED = "0.5.0"  # the last release without a version in `Enrol` and `Synced`
 
 Jobs = Annotated[tuple[Uid, ...], Field(max_length=MOST_JOBS, fail_fast=True)]
 Pem = Annotated[str, Field(max_length=16_384)]
@@ -80,12 +80,16 @@ def _valid_only(kind: type[Message], most: int) -> BeforeValidator:
 
 
 class Enrol(Message):
-    """Request for the first certificate. secret: of the join code. request: for a certificate, in PEM."""
+    """Request for the first certificate. secret: of the join code. request: for a certificate, in PEM.
+
+    version: the site's. A site that announces none is judged by its first `Sync`, and keeps its certificate.
+    """
 
     site: DnsLabel
     secret: Annotated[str, Field(min_length=16, max_length=128)]
     request: Pem
     cluster: Uid
+    version: Version = _LAST_UNANNOUNCED
 
 
 class Renew(Message):
@@ -147,9 +151,8 @@ class Sync(Message):
 
     bundle: digest of its trust bundle. address: of the hub, as the site knows it. unknown: jobs that the last reply
     called so. wait: seconds to wait for changes. uninstalled: the site's release or namespace is being deleted.
-    features: what the site understands beyond the first release; `version` does not tell. paused: jobs that the last
-    reply called so; None from a site of an earlier release. catalog_digest: of what the site publishes, "" for
-    nothing. catalog: that publication, if the last reply had another digest.
+    features: always `FEATURES`. paused: jobs that the last reply called so. catalog_digest: of what the site publishes,
+    "" for nothing. catalog: that publication, if the last reply had another digest.
     """
 
     epoch: Count = 0
@@ -159,7 +162,7 @@ class Sync(Message):
     address: Annotated[str, Field(max_length=512)] = ""
     held: Annotated[tuple[Held, ...], _valid_only(Held, MOST_JOBS)] = ()
     unknown: Jobs = ()
-    paused: Jobs | None = None
+    paused: Jobs = ()
     wait: Annotated[float, Field(ge=0, le=60)] = 0
     uninstalled: bool = False
     catalog_digest: Annotated[str, Field(max_length=64)] = ""
@@ -183,7 +186,7 @@ class Synced(Message):
     assign: missing and changed jobs. remove: jobs that have been deleted. unknown: jobs that the hub does not know, as
     after it was restored from a backup. again: jobs whose status the hub could not store. trust: if it has changed.
     address: at which the site reaches the hub. paused: jobs to keep without pods, as the hub is restoring them.
-    catalog_digest: of the site's publication as the hub has it; None from a hub of an earlier release.
+    catalog_digest: of the site's publication as the hub has it. version: the hub's.
     """
 
     epoch: Count
@@ -195,26 +198,27 @@ class Synced(Message):
     trust: Trust | None = None
     catalog_digest: Annotated[str, Field(max_length=64)] | None = None
     address: Annotated[str, Field(max_length=512)] = ""
+    version: Version = ""
 
 
-def assignment(
-    name: str,
-    digest: str,
-    spec: SiteJobSpec,
-    features: Collection[str] = FEATURES,
-    *,
-    complete: bool = False,
-    ended: bool = False,
-) -> Assignment:
+def explain_unsupported_site(version: str) -> str | None:
+    """Return why the hub rejects a site of this version, None if it supports the site."""
+    return explain_unsupported("the site", version, "upgrade the site, which then reconnects by itself")
+
+
+def explain_unsupported_hub(reply: Synced) -> str | None:
+    """Return why a site rejects the hub that has sent this reply, None if it supports the hub."""
+    version = reply.version
+    if not version and reply.catalog_digest is not None:  # every reply of 0.5.0 has this field, and no older one
+        version = _LAST_UNANNOUNCED
+    return explain_unsupported("the hub", version, "ask its administrator to upgrade the hub")
+
+
+def assignment(name: str, digest: str, spec: SiteJobSpec, *, complete: bool = False, ended: bool = False) -> Assignment:
     """Return a SiteJob for its site, without the decision of the site's administrator. digest: changes with the spec.
 
-    Default values are left out, so that an older version at the site does not refuse fields that the job does not use.
-    So are the submitter, deliverModel and the study, unless they are among the site's features: they only inform.
+    Default values are left out, so that a site with another release does not reject fields that the job does not use.
     """
-    optional = {SUBMITTER: "submitter", DELIVER_MODEL: "deliver_model", STUDY: "study"}
-    unsent = {"approval", *(field for feature, field in optional.items() if feature not in features)}
-    plain = spec.model_dump(mode="json", exclude_defaults=True, exclude=unsent)
-    plain["workflow"]["type"] = spec.workflow.type  # also the default, as in earlier versions
-    if STUDY_SCOPE not in features:  # such a site asks for each job
-        plain.get("study", {}).pop("scope", None)
+    plain = spec.model_dump(mode="json", exclude_defaults=True, exclude={"approval"})
+    plain["workflow"]["type"] = spec.workflow.type  # even the default, as in the digest of an approval
     return Assignment(name=name, digest=digest, spec=plain, complete=complete, ended=ended)

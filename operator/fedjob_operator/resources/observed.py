@@ -284,6 +284,7 @@ class Site:
 
     remote: it is in another cluster. For such a site, the hub's SiteJobs are copies, in the namespaces of the jobs.
     uninstalled: by its operator's last word. sent: the namespaces of the jobs that it may have.
+    version: that its operator has last announced, None before its first contact.
     """
 
     name: str
@@ -292,6 +293,7 @@ class Site:
     allowed: tuple[str, ...] = ()
     remote: bool = False
     uninstalled: bool = False
+    version: str | None = None
     sent: frozenset[str] = field(default=frozenset(), compare=False)  # no job depends on it
 
     def place(self, job_namespace: str) -> str:
@@ -307,8 +309,7 @@ class SiteJob:
     forgiven: restarts that the hub has forgiven.
     origin: namespace/name of its FederatedJob. over: whether that job has ended.
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
-    job: UID of its FederatedJob. digest: of its manifest. named: it has a submitter. described: and a study.
-    scoped: that study has a scope.
+    job: UID of its FederatedJob. digest: of its manifest.
     attempt, suspended: in its spec. base: the digest of its base model, "" without one.
     """
 
@@ -329,9 +330,6 @@ class SiteJob:
     digest: str = ""
     created: str = ""
     usage: Usage = NOTHING_USED
-    named: bool = False
-    described: bool = False
-    scoped: bool = False
     earlier_rounds: int = 0
     attempt: int = 1
     denied: bool = False
@@ -818,6 +816,7 @@ def read_site(raw: Raw) -> Site:
         allowed=tuple(spec.get("allowedNamespaces") or ()),
         remote=spec.get("type") == "Remote",
         uninstalled=spec.get("type") == "Remote" and bool(connection.get("uninstalled")),
+        version=connection.get("version") if spec.get("type") == "Remote" else None,
         sent=frozenset(job["namespace"] for job in connection.get("jobs") or ()),
     )
 
@@ -849,9 +848,6 @@ def read_site_job(raw: Raw) -> SiteJob:
         digest=str(annotations.get(HASH_ANNOTATION, "")),
         created=str(metadata.get("creationTimestamp") or ""),
         usage=read_usage(raw),
-        named="submitter" in spec,
-        described="study" in spec,
-        scoped="scope" in (spec.get("study") or {}),
         earlier_rounds=int(job.get("earlierRounds") or 0),
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),

@@ -160,14 +160,15 @@ def keep_forgiven(manifest: Manifest, before: Raw | None) -> Manifest:
 def keep_accepted(manifest: Manifest, before: Raw | None) -> Manifest:
     """Return a SiteJob without its study, or the scope of that, if the site has accepted or approved exactly that.
 
-    The hub sends a study once the site is upgraded. A new digest would stop the job, and charge its budget again.
+    A SiteJob that an older release has stored may lack them. A new digest would stop the job, and charge its budget
+    again.
     """
     if before is None or "scope" in before["spec"].get("study", {}) or "study" not in manifest["spec"]:
         return manifest
     is_approved = (before["spec"].get("approval") or {}).get("decision") == "Approved"
     if not (is_approved or condition(before, "Accepted")[0] == "True"):
         return manifest
-    spec = without_field(manifest["spec"], "study.scope" if "study" in before["spec"] else "study")
+    spec = _without_field(manifest["spec"], "study.scope" if "study" in before["spec"] else "study")
     try:
         digests = {
             assignment_digest(SiteJobSpec.model_validate(each, by_name=False)) for each in (spec, before["spec"])
@@ -177,11 +178,11 @@ def keep_accepted(manifest: Manifest, before: Raw | None) -> Manifest:
     return {**manifest, "spec": spec} if len(digests) == 1 else manifest
 
 
-def without_field(fields: Raw, path: str) -> dict[str, Any]:
+def _without_field(fields: Raw, path: str) -> dict[str, Any]:
     """Return a mapping without the field at a dotted path."""
     name, _, rest = path.partition(".")
     others = {key: value for key, value in fields.items() if key != name}
-    return {**others, name: without_field(fields[name], rest)} if rest and name in fields else others
+    return {**others, name: _without_field(fields[name], rest)} if rest and name in fields else others
 
 
 def withdrawn(raw: Raw) -> Manifest:

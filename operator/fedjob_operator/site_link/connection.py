@@ -90,7 +90,7 @@ class HubLink:
     _ending: bool = False  # the process was told to stop
     _cluster_uid: str = ""
     _announced: str = ""  # the hub's address by its own word, which it repeats until the site confirms it
-    _hub_catalog: str | None = None  # digest of the publication that the hub has; None if it takes none
+    _hub_catalog: str | None = None  # digest of the publication that the hub has; None until it has said so
     _news: asyncio.Event = field(default_factory=asyncio.Event)
     _saves: Rate = field(
         default_factory=lambda: Rate(limits.REGISTRATION_WRITES.value / 60, limits.REGISTRATION_WRITES.value)
@@ -200,7 +200,11 @@ class HubLink:
     async def _enrol(self, code: JoinCode, joining: Registration) -> None:
         client = self._client_of(joining)
         asked = link.Enrol(
-            site=code.site, secret=code.secret, request=joining.next_request.decode(), cluster=self._cluster_uid
+            site=code.site,
+            secret=code.secret,
+            request=joining.next_request.decode(),
+            cluster=self._cluster_uid,
+            version=__version__,
         )
         made = await client.introduce(link.ENROL, asked, joining.trust.bundle, link.Issued)
         await self._save(checks.certified(joining, made))
@@ -404,6 +408,9 @@ class HubLink:
             catalog=None if self._hub_catalog in (None, catalog_digest) else publication,
         )
         reply = await self._client_of(known).call(link.SYNC, asked, known.credentials, link.Synced, wait)
+        if why := link.explain_unsupported_hub(reply):
+            self._epoch = reply.epoch  # so that a retry costs the hub no write
+            raise HubError(link.UNSUPPORTED, why, final=True)
         if reply.epoch != self._epoch:  # the hub may have been restored from a backup, without what it was told
             self.jobs.disconnected()
         self._hub_catalog = reply.catalog_digest

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.api import limits, refusal
+from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
 
 from .. import names
@@ -32,7 +32,6 @@ _LEAST_WAIT_SECONDS = 0.5
 _AGAIN_SECONDS = 30.0  # after there was no room for an assignment, or the API server has refused it
 _RETRY_SECONDS = 2.0  # after the API server has failed
 _PAUSE_SECONDS = 0.1  # between two replies, should the hub repeat itself
-_INFORMATIVE = ("spec.submitter", "spec.deliverModel", "spec.study", "spec.study.scope")
 _MOST_REFUSED = link.MOST_JOBS - limits.ASSIGNMENTS.value
 
 
@@ -145,27 +144,13 @@ class SiteJobs:
             self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
             return
         try:
-            await self._store(assignments.keep_accepted(assignments.keep_forgiven(manifest, before), before))
+            await self._apply(assignments.keep_accepted(assignments.keep_forgiven(manifest, before), before))
         except ApiError as e:
-            if unknown := refusal.unknown_field(e.message):
-                why = f"{unknown}: the site's CustomResourceDefinitions lack this field; upgrade them"
-                self._refuse(given, before, why, _now() + _AGAIN_SECONDS)
-                return
             if not e.refused and e.status != 413:
                 raise
             self._refuse(given, before, f"the site's API server rejects it: {e.message}", _now() + _AGAIN_SECONDS)
             return
         self._refused.pop(manifest["spec"]["job"]["uid"], None)
-
-    async def _store(self, manifest: Manifest) -> None:
-        """Apply an assignment; without fields that only inform, if the site's definitions are of an earlier release."""
-        try:
-            await self._apply(manifest)
-        except ApiError as e:
-            unknown = refusal.unknown_field(e.message)
-            if unknown not in _INFORMATIVE or (reduced := assignments.without_field(manifest, unknown)) == manifest:
-                raise
-            await self._store(reduced)
 
     def _refuse(self, given: link.Assignment, before: Raw | None, why: str, until: float) -> None:
         log.warning("refused an assignment", extra={"object": given.name, "peer": "hub", "why": one_line(why, 1024)})

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
+from fedjob import __version__
 from fedjob.base.files import atomic_write
 from fedjob.base.terminal import say
 from fedjob.errors import ConfigError, IdentityError
@@ -245,7 +246,8 @@ async def _ask_to_join(database: Database, code: JoinCode, config: Config) -> st
     installation = database.get(names.NAMESPACE.name, "", NAMESPACE)
     assert installation is not None
     request = joining.next_request.decode()
-    asked = link.Enrol(site=code.site, secret=code.secret, request=request, cluster=installation["metadata"]["uid"])
+    cluster = installation["metadata"]["uid"]
+    asked = link.Enrol(site=code.site, secret=code.secret, request=request, cluster=cluster, version=__version__)
     client = HubClient(code.address, code.trust_domain, config.file.proxy.url.rstrip("/"))
     try:
         await client.introduce(link.ENROL, asked, code.ca_bundle, link.Issued)

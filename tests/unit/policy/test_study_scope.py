@@ -232,10 +232,9 @@ def test_a_full_register_drops_only_ended_approvals_and_a_damaged_one_approves_n
     assert replace(read_register(stored), problem="") == Register(version="1")
 
 
-def test_a_site_of_an_earlier_release_gets_no_scope_and_keeps_its_approval_after_an_upgrade():
-    spec = SiteJobSpec.model_validate(describe())
-    old, new = (link.assignment("a", "0" * 64, spec, features).spec for features in ([link.STUDY], link.FEATURES))
-    assert old["study"] == {"title": "Folds"}
+def test_a_job_that_was_stored_without_its_scope_keeps_its_approval():
+    new = link.assignment("a", "0" * 64, SiteJobSpec.model_validate(describe())).spec
+    old = {**new, "study": {"title": "Folds"}}
     approved = {"spec": {**old, "approval": {"decision": "Approved", "digest": "0" * 64}}}
     assert keep_accepted({"spec": new}, approved)["spec"]["study"] == old["study"]
     assert "scope" in keep_accepted({"spec": new}, {"spec": old})["spec"]["study"]

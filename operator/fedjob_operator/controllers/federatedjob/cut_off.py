@@ -18,8 +18,8 @@ _MOST_NAMED = 8  # sites in a JobWarning
 def find_new(views: Sequence[SiteView], before: Mapping[str, Raw]) -> list[str]:
     """Return the sites whose scripts have just been stopped. before: entries of status.sites, by name."""
     were_running = (view for view in views if before.get(view.name, {}).get("state") == "Running")
-    # A site of an earlier release says Suspended, and cleanPodPolicy: All leaves no SiteJob.
-    return [view.name for view in were_running if view.reason in (CUT_OFF, "Suspended") or view.state == "Assigning"]
+    # cleanPodPolicy: All leaves no SiteJob.
+    return [view.name for view in were_running if view.reason == CUT_OFF or view.state == "Assigning"]
 
 
 def add_warning(report: Plan, sites: Sequence[str]) -> Plan:

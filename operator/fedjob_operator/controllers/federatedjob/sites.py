@@ -17,7 +17,8 @@ from fedjob.base.failure import Failure
 from fedjob.base.text.formatting import names_text
 from fedjob.telemetry.records import Participation
 
-from ...resources.observed import Observed, Raw, SiteJob
+from ...resources import link
+from ...resources.observed import Observed, Raw, Site, SiteJob
 from ..common.conditions import FALSE, TRUE, UNKNOWN, State
 from . import revocation
 
@@ -128,7 +129,8 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
             return replace(kept, state="Refused", reason=revoked[0], message=revoked[1], out=True)
         if words := _forbidden(name, seen):
             return _unseen(name, required, entry, words)
-        return _view(name, required, there.get(name), entry, spec, completed_rounds)
+        view = _view(name, required, there.get(name), entry, spec, completed_rounds)
+        return view if over else _explain_rejected_version(view, seen.sites[name])
 
     evaluators = spec.evaluators
     found = (view_of(site.name, site.required) for site in spec.sites)
@@ -175,6 +177,15 @@ def _unassigned(view: SiteView, why: str) -> SiteView:
     if not why or view.out or view.state in ("Running", "Finished"):
         return view
     return replace(view, state="Assigning", reason=refusal.reason(why, "Forbidden"), message=why)
+
+
+def _explain_rejected_version(view: SiteView, site: Site) -> SiteView:
+    """Add to the view of a site that the job waits for that the hub rejects the site's release."""
+    is_awaited = view.is_undecided or (view.state == "Starting" and view.reason != "Suspended")
+    if not is_awaited or site.version is None:
+        return view
+    why = link.explain_unsupported_site(site.version)
+    return replace(view, reason=link.UNSUPPORTED, message=why) if why else view
 
 
 def unjudged(views: Sequence[SiteView], changing: Container[str]) -> tuple[SiteView, ...]:

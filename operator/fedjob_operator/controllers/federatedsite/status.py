@@ -10,6 +10,7 @@ from fedjob.api import SiteSpec
 from fedjob.api.v1alpha1.site import Enrolment, SiteChart
 
 from ...names import enrolment_host
+from ...resources import link
 from ...resources.observed import Raw, Site, SiteJob, moment
 from ...resources.plan import Manifest
 from ..common.conditions import FALSE, TRUE, State, present, settle
@@ -44,11 +45,14 @@ def remote_site_status(
     states = {"Enrolled": enrolled(spec, Enrolment.model_validate(before.get("enrolment") or {}), now)}
     known = present(raw, "Connected")
     states["Connected"] = connected or (known if known.reason else State(FALSE, "Disconnected", "not connected yet"))
-    if (before.get("connection") or {}).get("uninstalled"):
+    last_contact: Raw = before.get("connection") or {}
+    if "version" in last_contact and (why := link.explain_unsupported_site(last_contact["version"])):
+        states["Connected"] = State(FALSE, link.UNSUPPORTED, why)
+    if last_contact.get("uninstalled"):
         states["Connected"] = State(FALSE, "SiteUninstalled", "the site's release or namespace was deleted")
     domain = hub.trust_domain
     reach = {"address": hub.gateway, "serverNames": [domain, enrolment_host(domain), f"*.jobs.{domain}"]}
-    known_before = {key: value for key, value in (before.get("connection") or {}).items() if key not in reach}
+    known_before = {key: value for key, value in last_contact.items() if key not in reach}
     connection = {**known_before, **(reach if hub.gateway else {}), "caBundle": hub.bundle}
     parts = {key: before[key] for key in ("enrolment",) if key in before}
     if hub.chart is not None:

@@ -12,8 +12,10 @@ from ...api.v1alpha1.names import FEDERATED_SITE
 from ...api.v1alpha1.site import SiteChart
 from ...base.program import program
 from ...base.terminal import emit, say
+from ...base.text.sanitize import one_line
 from ...cluster.client import APPLY, FIELD_MANAGER, MERGE, Connection
 from ...cluster.errors import EXIT_USAGE, ApiFailure, ClusterError
+from ...cluster.jobs import condition
 from ...cluster.objects import listed
 from ...trust.security import join_code
 from ...trust.security.join_code import JoinCode
@@ -126,6 +128,10 @@ async def show(cluster: Connection, output: str) -> int:
         )
         return 0
     say(table.text(table.rows(found, wide=output == "wide", namespaces=False)))
+    for site in await listed(cluster, FEDERATED_SITE, cluster.namespace, what):
+        connected = condition(site, "Connected")
+        if connected.get("reason") == "UnsupportedVersion":
+            say(f"warning: {site['metadata']['name']}: {one_line(connected['message'])}", err=True)
     return 0
 
 

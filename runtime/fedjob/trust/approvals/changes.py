@@ -1,7 +1,7 @@
 """What has changed in an assignment since a person decided on it, or since the last approved job.  PURE
 
-Earlier versions come from the site's history. For approvers who may not read that, and for operators of earlier
-releases, a decision also has a copy of its assignment. Either counts only if it has the digest of the decision.
+Earlier versions come from the site's history. For approvers who may not read that, a decision also has
+a copy of its assignment. Either counts only if it has the digest of the decision.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ _UNSIGNED: Final[dict[str, Any]] = {
     "restarts": {"forgiven"},
     "server": True,
     "server_lost_seconds": True,  # its default differs among hubs
-    "study": True,  # a site of 0.3.0 is not sent it, and has to verify the same token
+    "study": True,  # tokens that have been signed without it must stay valid
     "submitter": True,
     "suspend": True,
     "token": True,

@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 import yaml
 
+from fedjob import __version__
 from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION
 from fedjob.local.ports import reserve_port
 from fedjob.telemetry.records import read_history
@@ -298,7 +299,7 @@ def test_a_denial_outlasts_the_clean_up_of_a_failed_job(training: TheJob, site: 
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [None, releases.V0_3])
+@pytest.mark.parametrize("release", [None, releases.LATEST])
 def test_a_site_in_another_cluster_decides_with_the_commands(
     training: TheJob, site: Site, hub: Hub, kubelet: Kubelet, release: str | None, tmp_path: Path
 ) -> None:
@@ -327,7 +328,7 @@ def test_a_site_in_another_cluster_decides_with_the_commands(
     training.edit(cleanPodPolicy="All")
     at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
     until("the failure", lambda: training.status["state"] == "Failed")
-    assert ("reason: no consent" in str(training.status)) == (release is None)
+    assert "reason: no consent" in str(training.status)
     until("the withdrawal", lambda: "Denied (ended)" in at_the_site("approvals", "--all"))
     at_the_site("approve", "digits", "--digest", digest, "--lift-denial", "--timeout=60s")
     until("the SiteJob to go", lambda: not site.site_jobs())
@@ -693,43 +694,6 @@ def test_a_site_key_is_rotated_and_restored_by_the_guide_and_outlasts_the_releas
     assert far.status["siteKey"] == first.signed_by()
 
 
-SWARM = """
-import numpy as np, fedjob
-fedjob.init({"w": np.zeros(4, np.float32)})
-while (model := fedjob.receive()) is not None:
-    fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + 1}))
-"""
-
-
-@pytest.mark.nightly
-def test_the_client_of_an_earlier_operator_takes_part_encrypted(
-    hub: Hub, site: Site, joined: str, admin: Kube, namespace: str, kubelet: Kubelet, tmp_path: Path
-) -> None:
-    """That operator makes no key. The other site exchanges nothing unencrypted."""
-    site.operators[-1].stop()
-    site.start(source=releases.unpack("20a10a60", tmp_path / "old"))
-    far, near = SiteAdmin(site.plane, site.namespace, tmp_path), SiteAdmin(hub.plane, namespace, tmp_path)
-    for each in (far, near):
-        each.allow_swarm()
-    required = {"limits": {"exchange": {"peerEncryption": "Required"}}}
-    admin.patch(names.SITE_POLICY, namespace, "default", {"spec": required})
-    sites, address = [joined, sites_of(namespace)[0]], f"127.0.0.1:{reserve_port()}"
-    spec = {"workflow": {"type": "Swarm", "rounds": 2, "quorum": 2}, "trainer": {"files": {"train.py": SWARM}}}
-    admin.create(names.FEDERATED_JOB, namespace, "swarm", spec={**spec, "sites": [{"name": name} for name in sites]})
-    [server], run = kubelet.run(names.SERVER, 1), pod_processes.running
-    [old], [new] = Kubelet(site.admin, site.namespace).run(names.CLIENT, 1), kubelet.run(names.CLIENT, 1)
-    assert far.mounted(old).keys() == {"tls.key", "tls.crt", "ca.crt"}
-    with (
-        run(admin, server, tmp_path / "server", "-m", "fedjob.server", listen=address, report=None) as process,
-        run(site.admin, old, tmp_path / "far", "-c", SWARM, server=address),
-        run(admin, new, tmp_path / "near", "-c", SWARM, server=address),
-    ):
-        until("the server to end", lambda: process.poll() is not None)
-    records = read_history(tmp_path / "server" / "run" / "history.jsonl")
-    assert [set(record.contributors) for record in records[:2]] == [set(sites)] * 2
-    assert not json.loads((tmp_path / "server" / "run" / "status.json").read_text()).get("warnings")
-
-
 SHORT = ("--certificate-seconds", "20", "--authority-seconds", "3600")
 
 
@@ -895,69 +859,91 @@ def verified_submitters(admin: Kube, namespace: str, tmp_path: Path) -> Iterator
         yield
 
 
-@pytest.mark.nightly
-@pytest.mark.usefixtures("verified_submitters")
-def test_hub_and_site_change_their_versions_in_any_order_while_a_job_runs(
-    hub: Hub, site: Site, joined: str, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+def submit_to(admin: Kube, namespace: str, site: str, name: str, **more: Any) -> TheJob:
+    """Submit a job with one site."""
+    spec = {"workflow": {"rounds": 1}, "trainer": {"files": {"train.py": "print()"}}, "sites": [{"name": site}]}
+    admin.create(names.FEDERATED_JOB, namespace, name, spec=spec | more)
+    return TheJob(admin, namespace, name)
+
+
+def await_site(job: TheJob, **wanted: str) -> Any:
+    """Return the entry of a job's only site once it has these values."""
+
+    def find() -> Any:
+        return next((each for each in job.status.get("sites") or () if wanted.items() <= each.items()), None)
+
+    return until(f"a site with {wanted}", find)
+
+
+def test_a_site_of_0_4_is_rejected_and_connects_with_the_same_code_once_it_has_0_5(
+    hub: Hub, site: Site, admin: Kube, namespace: str, tmp_path: Path
 ) -> None:
-    """A new job is accepted with each pair of versions, and an old site refuses a new field by its name."""
-    # The policy is one that an old version has seen. Else its default of lastWords would change, and restart the script.
+    name = f"hospital-{namespace}"[:63].rstrip("-")
+    invited(hub, site, name, namespace)
+    old = site.start(source=releases.unpack(releases.V0_4, tmp_path / "0.4"))
+    until("the site to ask for approval", lambda: site.connection()[0] == "NeedsApproval")
+    assert hub.run("site", "approve", name, site.connection()[1].split()[-1]).returncode == 0
+    job = submit_to(admin, namespace, name, "digits")
+
+    why = f"the site has fedjob 0.4.0, but fedjob {__version__} needs 0.5 or later; upgrade the site"
+    until("the site to be rejected", lambda: site.connection()[0] == "UnsupportedVersion")
+    assert why in site.connection()[1]
+    until("the hub to say so", lambda: hub.condition(name, "Connected") == "UnsupportedVersion")
+    assert f"{name}: {why}" in hub.run("site", "list").stderr
+    assert why in await_site(job, reason="UnsupportedVersion")["message"]
+    assert not site.site_jobs()
+
+    old.stop()
+    site.start(source=releases.unpack(releases.V0_5, tmp_path / "0.5"))
+    await_site(job, state="Starting")
+    until("the hub to say so", lambda: hub.condition(name, "Connected") == "Connected")
+
+
+@pytest.mark.nightly
+def test_a_rejection_in_either_direction_leaves_the_sites_jobs_running(
+    hub: Hub, site: Site, training: TheJob, tmp_path: Path
+) -> None:
+    old = releases.unpack(releases.V0_4, tmp_path / "0.4")
+    [assigned] = site.site_jobs()
     site.operators[-1].stop()
-    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"status": {"conditions": []}}, "/status")
-    site.start()
-    training = request.getfixturevalue("training")
-    old = releases.unpack("20a10a60", tmp_path_factory.mktemp("old"))
-    [before] = site.admin.list(names.JOB, site.namespace)
-
-    def asked(name: str, more: Any = (), **workflow: Any) -> TheJob:
-        spec = {"workflow": {"rounds": 1, **workflow}, "trainer": {"files": {"train.py": "print()"}}, "suspend": True}
-        spec |= {"sites": [{"name": joined}], **dict(more)}
-        training.kube.create(names.FEDERATED_JOB, training.namespace, name, spec=spec)
-        return TheJob(training.kube, training.namespace, name)
-
-    def answer(job: TheJob, state: str) -> Any:
-        return until(state, lambda: [each for each in job.status.get("sites") or () if each["state"] == state])[0]
-
-    def assigned(job: TheJob) -> Any:
-        return next(each for each in site.site_jobs() if each["spec"]["job"]["name"] == job.name)
-
-    site.operators[-1].stop()
-    manual = {"name": "manual", "images": [{"repository": "example/manual"}], "inlineCode": "Allow"}
-    rules = site.admin.get(names.SITE_POLICY, site.namespace, "default")["spec"]["rules"]
-    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": [*rules, manual]}})
     site.start(source=old)
-    named = asked("old-site", {"submitter": "admin", "trainer": {"image": "example/manual", "command": ["train"]}})
-    waits = until("a digest", lambda: re.search(r"digest: (\w{64})", str(named.status)))
-    approval = {"spec": {"approval": {"decision": "Approved", "digest": waits[1]}}}
-    site.admin.patch(names.SITE_JOB, site.namespace, assigned(named)["metadata"]["name"], approval)
-    answer(named, "Accepted")
-    signed = asked("signed", {"sites": [{"name": joined, "token": "a.b.c"}]})
-    private = asked("private", {"privacy": {"metrics": "Withhold"}})
-    for job, unknown in ((signed, "spec.token"), (private, "spec.privacy")):
-        assert unknown in answer(job, "Refused")["message"]
-        training.kube.delete(names.FEDERATED_JOB, job.namespace, job.name)
-    newer = asked("newer-field", type="Statistics", options={"features": [{"name": "Blood pressure"}]})
-    assert "options.features" in answer(newer, "Refused")["message"]
+    until("the hub to reject the site", lambda: "the site has fedjob 0.4.0" in site.connection()[1])
+    assert [raw["metadata"]["uid"] for raw in site.site_jobs()] == [assigned["metadata"]["uid"]]
 
     site.operators[-1].stop()
-    policy = site.admin.get(names.SITE_POLICY, site.namespace, "default")
-    rules = [{**rule, "workflows": ["FedAvg", "Statistics"]} for rule in policy["spec"]["rules"]]
-    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"rules": rules}})
-    site.start()
-    answer(newer, "Accepted")
-    until("the upgraded site to get the submitter", lambda: assigned(named)["spec"].get("submitter") == "admin")
-    now = until("its verdict", lambda: (raw := assigned(named))["status"]["observedGeneration"] == raw["metadata"]["generation"] and raw)  # fmt: skip
-    assert "rule manual, approved by" in str(now["status"])
-    for job in (newer, named):
-        training.kube.delete(names.FEDERATED_JOB, job.namespace, job.name)
-
     hub.operators[-1].stop()
     hub.start(source=old)
-    later = asked("old-hub")
-    training.kube.patch(names.FEDERATED_JOB, later.namespace, later.name, {"spec": {"suspend": False}})
-    answer(later, "Starting")
-    assert before["metadata"]["uid"] in [job["metadata"]["uid"] for job in site.admin.list(names.JOB, site.namespace)]
-    answer(training, "Running")
+    site.start()
+    until("the site to reject the hub", lambda: "upgrade the hub" in site.connection()[1])
+    assert site.connection()[0] == "UnsupportedVersion"
+    assert [raw["metadata"]["uid"] for raw in site.site_jobs()] == [assigned["metadata"]["uid"]]
+
+    hub.operators[-1].stop()
+    hub.start()
+    until("the site to reconnect", lambda: site.connection()[0] == "Connected")
+
+
+@pytest.mark.usefixtures("verified_submitters")
+@pytest.mark.parametrize("older", ["hub", pytest.param("site", marks=pytest.mark.nightly)])
+def test_hub_or_site_changes_to_0_5_and_back_while_a_job_runs(
+    hub: Hub, site: Site, joined: str, training: TheJob, older: str, tmp_path: Path
+) -> None:
+    """With each pair of versions, a new job arrives whole, and the running script is left alone."""
+    changing = hub if older == "hub" else site
+    [script] = site.admin.list(names.JOB, site.namespace)
+    for name, source in (("mixed", releases.unpack(releases.V0_5, tmp_path / "0.5")), ("same", None)):
+        changing.operators[-1].stop()
+        changing.start(*([submitter_policy.OPTION] if older == "hub" else []), source=source)
+        informative = {"submitter": "admin", "study": {"title": "Folds"}}
+        await_site(
+            submit_to(training.kube, training.namespace, joined, name, suspend=True, **informative), state="Accepted"
+        )
+        [spec] = [raw["spec"] for raw in site.site_jobs() if raw["spec"]["job"]["name"] == name]
+        assert (spec["submitter"], spec["study"]["title"]) == ("admin", "Folds")
+        assert [raw["metadata"]["uid"] for raw in site.admin.list(names.JOB, site.namespace)] == [
+            script["metadata"]["uid"]
+        ]
+    await_site(training, state="Running")
 
 
 @pytest.mark.security

@@ -220,3 +220,12 @@ def test_an_unknown_site_name_is_answered_with_the_usable_ones(world: Any) -> No
         "sites that allow namespace team-a: a, b, clinic-east"
     )
     assert accepted["message"] == said
+
+
+def test_a_site_that_the_hub_rejects_for_its_version_is_named_while_the_job_waits_for_it():
+    old = {name: Site(name, True, allowed=("n",), remote=True, version="0.4.0") for name in "ab"}
+    waiting = view(SiteJob("a", "n", "fj-a", "uid-a"), sites=old)
+    assert (waiting.state, waiting.reason, waiting.out) == ("Assigned", "UnsupportedVersion", False)
+    assert "the site has fedjob 0.4.0" in sites.why(waiting)
+    assert "upgrade the site" in sites.why(waiting)
+    assert view(sites=old).reason == "Running", "a running script does not depend on the connection"

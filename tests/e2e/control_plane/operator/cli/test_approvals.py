@@ -192,7 +192,7 @@ def test_a_change_just_before_the_write_approves_nothing(
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("release", [None, releases.V0_3])
+@pytest.mark.parametrize("release", [None, releases.LATEST])
 def test_a_job_that_is_approved_changed_denied_and_allowed_again(
     site: Site, start_operator: Any, release: str | None, tmp_path: Path
 ) -> None:

@@ -14,7 +14,6 @@ from fedjob.cluster import connect
 from fedjob_operator import names
 from fedjob_operator.resources.observed import condition
 from harness import chat as chats
-from harness import releases
 from harness.console import browser as browsers
 from harness.console.visitor import on_loopback
 from harness.gateway import proxy as proxies
@@ -165,25 +164,6 @@ def test_a_remote_site_publishes_across_restarts_and_posts_through_its_proxy(
         assert f"CONNECT {chat.host}" in proxy.log.read_text()
         decide(site.admin, site.namespace, **UNPUBLISHED)
         wait_for_data(admin, namespace, joined, [])
-
-
-@pytest.mark.nightly
-def test_an_earlier_hub_ignores_a_catalog_and_an_earlier_site_has_none(
-    joined, site, hub, admin, submit, namespace, tmp_path
-):
-    earlier = releases.unpack(releases.V0_3, tmp_path / "earlier")
-    hub.operators[-1].stop()
-    decide(site.admin, site.namespace, **POLICY)
-    hub.start(source=earlier)
-    submit(sites=[{"name": joined, "data": "heart"}])
-    until("the verdict at the hub", lambda: "NeedsApproval" in str(admin.list(names.SITE_JOB, namespace)))
-    hub.operators[-1].stop()
-    hub.start()
-    wait_for_data(admin, namespace, joined, ["heart"])
-    site.operators[-1].stop()
-    decide(site.admin, site.namespace, **UNPUBLISHED)
-    site.start(source=earlier)
-    wait_for_data(admin, namespace, joined, [])
 
 
 @pytest.mark.nightly
