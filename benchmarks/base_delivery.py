@@ -21,6 +21,7 @@ from fedjob import api, jobfile
 from fedjob.api import config
 from fedjob.local.processes import prepared
 from fedjob.local.run import Run
+from fedjob.local.scripts import Scripts
 from fedjob.pretrained.pinning import pin_base
 
 GOAL_RATIO, GOAL_PEAK_BYTES = 1.2, 300 * MIB
@@ -40,7 +41,11 @@ def measure(settings: Settings) -> Figure:
     if why := ours.lacking(settings.folder, size, 1):
         raise MeasureError(why)
     folder = emptied(settings.folder / "base-model")
-    with prepared(_create_run(folder, size), resume=False) as run, contained(), watched(ours.role) as usage:
+    with (
+        prepared(_create_run(folder, size), Scripts(in_place=True), resume=False) as run,
+        contained(),
+        watched(ours.role) as usage,
+    ):
         _start_server(run)
         _download(run, "model")  # returns once the server has opened its round
         turns = [(_download(run, "model"), _download(run, "base")) for _ in range(settings.transfers)]
@@ -70,7 +75,7 @@ def _create_run(folder: Path, size: int) -> Run:
     values = np.random.default_rng(1).random(size // 4 // _TENSORS, np.float32)
     save_file({f"layer{i}": values + i for i in range(_TENSORS)}, base / "model.safetensors")
     document = {"apiVersion": api.API_VERSION, "kind": api.KIND, "metadata": {"name": ours.NAME}, "spec": _SPEC}
-    return Run(pin_base(jobfile.validate(document), folder), folder / "run", folder, {}, in_place=True)
+    return Run(pin_base(jobfile.validate(document), folder), folder / "run", folder, {})
 
 
 def _start_server(run: Run) -> None:

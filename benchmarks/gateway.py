@@ -29,6 +29,7 @@ from fedjob.api import config
 from fedjob.local import processes
 from fedjob.local.child import SERVER
 from fedjob.local.run import Run
+from fedjob.local.scripts import Scripts
 from fedjob.trust.security import certificates
 
 _CONFIG = ROOT / "charts/fedjob/files/gateway.cfg"
@@ -81,8 +82,13 @@ def _round(settings: Settings, folder: Path, size: int, sites: int) -> dict[str,
 def _running(folder: Path, job: ours.Job) -> Iterator[ours.Running]:
     """Start the gateway, and the processes of a job as `fedjob run` would."""
     with marks(emptied(folder)) as seen:
-        run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {}, in_place=True)
-        with processes.prepared(run, resume=False), contained(), _gateway(folder), watched(_role, 0.1) as usage:
+        run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {})
+        with (
+            processes.prepared(run, Scripts(in_place=True), resume=False),
+            contained(),
+            _gateway(folder),
+            watched(_role, 0.1) as usage,
+        ):
             _readdress(run)
             began = time.monotonic()
             started = {

@@ -25,6 +25,7 @@ from fedjob.api import config
 from fedjob.local import processes
 from fedjob.local.child import SERVER, Process
 from fedjob.local.run import Run
+from fedjob.local.scripts import Scripts
 from fedjob_site.engines.engine import Invocation
 from fedjob_site.launcher import supervisor
 from fedjob_site.launcher.relay import Route
@@ -68,8 +69,12 @@ def _compare(settings: Settings, link: str) -> Figure:
 def _running(folder: Path, job: ours.Job, *, is_relayed: bool) -> Iterator[ours.Running]:
     """Start the processes of a job as `fedjob run` would."""
     with marks(emptied(folder)) as seen:
-        run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {}, in_place=True)
-        with processes.prepared(run, resume=False), contained(), watched(ours.role, 0.5) as usage:
+        run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {})
+        with (
+            processes.prepared(run, Scripts(in_place=True), resume=False),
+            contained(),
+            watched(ours.role, 0.5) as usage,
+        ):
             began = time.monotonic()
             started = {}
             for name, process in run.processes.items():

@@ -13,24 +13,22 @@ from .base.screen import console
 from .base.text.sanitize import one_line
 from .errors import JobFailed
 from .jobfile import Override, load, validate
-from .local import processes, supervisor
+from .local import execution
+from .local.paths import usable
 from .local.policy_files import for_run
 from .local.run import Run
 from .pretrained.pinning import pin_base
 from .results import run_folder, series_folder
 from .results.compared_runs import distinct, labels, read_comparison
 from .results.complete_run import CompleteRun
-from .results.export.run_adapters import complete_adapters
 from .results.report import comparison_page
 from .results.report.comparison import Comparison
 from .results.report.comparison_figures import list_gains, list_means
 from .results.report.comparison_plots import logged_charts, score_charts
 from .results.report.layout import write
-from .results.report.page import write_reports
 from .results.report.picture import svg
 from .results.trackers.companion import Companion
 from .results.views.comparison_text import summary
-from .results.views.live import showing
 from .telemetry.records import HISTORY_FILE
 
 log = logging.getLogger("fedjob.local")
@@ -128,36 +126,29 @@ def run(
         parsed, source = load(job, overrides, sites), Path(job).resolve().parent
     parsed = pin_base(parsed, source)
     admitting = for_run(policies, parsed)
-    with processes.usable(f"runs {runs}"):
-        shown = (run_folder.latest if resume else run_folder.claim)(Path(runs).expanduser(), parsed.metadata.name)
-        folder, paths = shown.resolve(), {name: Path(path).expanduser() for name, path in data.items()}
-    this = Run(parsed, folder, source, paths, in_place=in_place, policies=admitting, pooled=sites is not None)
+    with usable(f"runs {runs}"):
+        shown = execution.choose_directory(Path(runs).expanduser(), parsed.metadata.name, resume=resume)
+        paths = {name: Path(path).expanduser() for name, path in data.items()}
+        this = Run(parsed, shown.resolve(), source, paths, policies=admitting)
+    mode = execution.choose_mode(in_place=in_place, has_generated_sites=sites is not None)
     screen = console()
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)
-    screen.print(f"{'resuming' if resume else 'running'} {parsed.metadata.name} in {shown}", highlight=False)
-    trackers = Companion(
-        parsed, folder, partial(screen.print, highlight=False, markup=False, emoji=False, soft_wrap=True)
-    )
-    this.on_prepared = trackers.start
+    say = partial(screen.print, highlight=False, markup=False, emoji=False, soft_wrap=True)
+
+    execution.announce(this, mode, shown, say, resume=resume)
     try:
-        with trackers, showing(this.status, screen, folder):
-            code = supervisor.run_job(this, resume=resume)
+        with Companion(parsed, this.folder, say) as trackers:
+            code = execution.execute(this, mode, trackers, screen, resume=resume)
     except KeyboardInterrupt:
-        screen.print("interrupted; continue with resume=True" if folder.exists() else "interrupted", highlight=False)
+        say("interrupted; continue with resume=True" if this.folder.exists() else "interrupted")
         raise
-    complete_adapters(folder, parsed.spec.model.base, is_local=True)
-    _write_report(folder)
+    execution.write_results(this, this.folder)
+    if this.unwritten:
+        log.warning("could not write %s", this.unwritten)
     if code != 0:
         raise _failure(this)
-    return CompleteRun(folder)
-
-
-def _write_report(folder: Path) -> None:
-    try:
-        write_reports(folder)
-    except (OSError, ValueError) as e:  # a full disk does not change how the job ended
-        log.warning("cannot write report.html: %s", e)
+    return CompleteRun(this.folder)
 
 
 def _failure(this: Run) -> JobFailed:

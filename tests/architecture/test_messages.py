@@ -53,7 +53,7 @@ SEARCHES = {
     RUNTIME + "jobfile/parse.py": FOREIGN,
     RUNTIME + "local/crashes.py": PATH,
     RUNTIME + "local/pool/forks.py": "the message is a JSON object",
-    RUNTIME + "local/processes.py": REPETITION,
+    RUNTIME + "local/scripts.py": REPETITION,
     RUNTIME + "local/supervisor.py": FOREIGN,
     RUNTIME + "trust/policy/limits.py": "names a field as a SiteJob has it",
     RUNTIME

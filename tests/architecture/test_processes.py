@@ -26,7 +26,7 @@ STARTERS = {
     "runtime/fedjob/local/pool/preload.py": "a fork that exits at once",
     "runtime/fedjob/training/dp_sgd/fork.py": "a copy of the script, which is waited for and dies with it",
     "runtime/fedjob/results/sidecar/supervisor.py": "senders, which it kills, and which end with its container",
-    "runtime/fedjob/local/processes.py": "the first model's code, which is waited for and has a deadline",
+    "runtime/fedjob/local/scripts.py": "the first model's code, which is waited for and has a deadline",
     "runtime/fedjob/training/per_task/runners.py": "the script, behind the subreaper",
     "operator/fedjob_site/cli/joining.py": "the service, which replaces the command",
     "operator/fedjob_site/cli/job_files.py": "the reader of outputs, which is killed when the copy ends",

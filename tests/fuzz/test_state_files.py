@@ -22,6 +22,7 @@ from fedjob.errors import ConfigError, StateError
 from fedjob.jobfile import loads
 from fedjob.local import processes
 from fedjob.local.run import Run
+from fedjob.local.scripts import Scripts
 from fedjob.model.header import Header, read_header
 from fedjob.server.state import checkpoint
 from fedjob.telemetry.records import (
@@ -65,7 +66,7 @@ def resumed(path: Path) -> None:
     folder = path.parent
     (folder / "state").mkdir(exist_ok=True)
     (folder / "state" / "run.json").write_bytes(path.read_bytes())
-    processes._go_on(Run(job(), folder, folder, {}))
+    processes._prepare_resume(Run(job(), folder, folder, {}), Scripts())
 
 
 def loaded(path: Path) -> None:

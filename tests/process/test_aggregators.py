@@ -16,8 +16,8 @@ from safetensors.numpy import load
 
 from fedjob import FLModel
 from fedjob.client.client import Client
-from fedjob.local import processes
 from fedjob.local.child import AGGREGATOR
+from fedjob.local.paths import SPOOLS
 from fedjob.telemetry.records import read_metrics
 from fedjob.transport.objects.chunks import Range
 from fedjob.transport.wire import wire_pb2 as wire
@@ -201,9 +201,9 @@ def test_kills_change_nothing_and_a_site_trains_again_only_if_its_result_is_lost
     (job / "go-0").touch()
     until(lambda: run.is_held(1, training="a", answered="b"))
     until((job / "sent-b-1").exists)  # without its receipt, it would only send the result again
-    shutil.rmtree(run.folder / processes.SPOOLS / "1" / "round-000001")
+    shutil.rmtree(run.folder / SPOOLS / "1" / "round-000001")
     (job / "go-1").touch()
     assert run.wait() == 0, run.story()
     assert load(run.model)["w"].tolist() == [3.0 + 6.0] * 2
     assert (job.lines("trained-a"), job.lines("trained-b")) == (["0", "1"], ["0", "1", "1"])
-    assert not (run.folder / processes.SPOOLS).exists()
+    assert not (run.folder / SPOOLS).exists()

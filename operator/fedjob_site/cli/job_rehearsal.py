@@ -20,12 +20,13 @@ from fedjob.errors import ConfigError
 from fedjob.jobfile import parse_override
 from fedjob.jobfile.overrides import Override
 from fedjob.local import assigned_job
+from fedjob.local.containers import InContainers
+from fedjob.local.execution import choose_directory
 from fedjob.local.policies import PolicyFile
 from fedjob.local.run import Run
 from fedjob.pretrained import cache
 from fedjob.pretrained.bundle import Bundle
 from fedjob.pretrained.source import LocalBase
-from fedjob.results import run_folder
 from fedjob.trust.approvals.stored import StoredJob
 from fedjob.trust.policy import bases
 from fedjob.trust.policy.decision import decide
@@ -59,8 +60,8 @@ def rehearse(home: Home, name: str, overrides: Sequence[str], *, resume: bool) -
         run = _prepare_run(stored.spec, given, config, home, resume=resume)
         if base is not None:
             run.base = base
-        run.containers = Rehearsal(run, stage, is_assignment=True)
-        return run_and_show(run, "table", resume=resume, program="fedjob-site")
+        mode = InContainers(Rehearsal(run, stage, is_assignment=True))
+        return run_and_show(run, mode, "table", resume=resume, program="fedjob-site")
 
 
 def _prepare_run(spec: SiteJobSpec, overrides: Sequence[Override], config: Config, home: Home, *, resume: bool) -> Run:
@@ -70,7 +71,7 @@ def _prepare_run(spec: SiteJobSpec, overrides: Sequence[Override], config: Confi
         say_error(line)
 
     runs = config.folder / "rehearsals" / spec.job.namespace
-    folder = (run_folder.latest if resume else run_folder.claim)(runs, job.metadata.name)
+    folder = choose_directory(runs, job.metadata.name, resume=resume)
     policies = {site.name: PolicyFile(home.config_file, config.policy) for site in job.spec.sites}
     return Run(job, folder.resolve(), Path.cwd(), data, policies=policies)
 

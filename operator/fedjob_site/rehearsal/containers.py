@@ -27,8 +27,9 @@ from fedjob.jobfile.machine_values import AUDIT_CLAIM, OUTPUTS_CLAIM, STATE_CLAI
 from fedjob.local.child import SERVER
 from fedjob.local.containers import FOLDER, SiteInputs
 from fedjob.local.log_tail import last_error_of
-from fedjob.local.processes import SITES, read_value
+from fedjob.local.paths import SITES
 from fedjob.local.run import Run
+from fedjob.local.scripts import read_value
 from fedjob.results.run_folder import JOB_FILE, RECORD
 from fedjob.server import model_from_code
 from fedjob.trust.policy.limits import accelerators
@@ -114,7 +115,6 @@ class Rehearsal:
             "tls": Path(names.TLS_FOLDER),
             "run": Path(names.STATE_FOLDER),
             "state": Path(names.STATE_FOLDER, "state"),
-            "awaits_scripts": True,
         }
         if config.initial is not None:
             binds += _bind_initial_model(config.initial)

@@ -17,6 +17,7 @@ from ..jobfile import Override
 from ..jobfile.job_series import Member, Series, SeriesOptions, plan_series
 from ..jobfile.load import text_of
 from ..local import assigned_job, policy_files
+from ..local.containers import InContainers
 from ..local.run import Run
 
 
@@ -42,9 +43,9 @@ class Rehearsals:
     stage: Stage
     is_assignment: bool
 
-    def attach(self, run: Run) -> None:
-        """Make a run of one of the jobs a rehearsal."""
-        run.containers = Rehearsal(run, self.stage, is_assignment=self.is_assignment)
+    def create_mode(self, run: Run) -> InContainers:
+        """Return the mode that makes a run of one of the jobs a rehearsal."""
+        return InContainers(Rehearsal(run, self.stage, is_assignment=self.is_assignment))
 
 
 def plan_rehearsals(request: Request) -> Rehearsals:

@@ -225,10 +225,11 @@ def run(
     Resume after Ctrl-C or a crash: `fedjob run job.yaml --resume`
     """
     from ..jobfile.job_series import SeriesOptions, plan_series
-    from ..local import processes
+    from ..local.execution import choose_directory, choose_mode
+    from ..local.mode import Mode
+    from ..local.paths import usable
     from ..local.run import Run
     from ..pretrained.pinning import pin_base
-    from ..results import run_folder
     from .run import run_and_show
 
     heed_endings()
@@ -266,32 +267,26 @@ def run(
     if debug:
         _check_debug(jobs, policies, {"--per-task": per_task, "--metrics": metrics})
 
-    def prepare(parsed: FederatedJob, folder: Path) -> Run:
-        this = Run(parsed, folder.resolve(), file.resolve().parent, where, metrics, in_place)
-        this.policies = policies[parsed.metadata.name]
-        this.pooled = sites is not None
-        this.standby = ctx.obj
-        this.per_task = per_task
-        this.debug = debug
+    def prepare(parsed: FederatedJob, folder: Path) -> tuple[Run, Mode]:
+        source = file.resolve().parent
+        this = Run(parsed, folder.resolve(), source, where, metrics, policies[parsed.metadata.name], standby=ctx.obj)
         if rehearsals is not None:
-            rehearsals.attach(this)
-        else:
-            _note_unused(parsed)
-        if per_task:
-            say_error("each task starts the script again; if it loses state, the model differs from a plain run's")
-        return this
+            return this, rehearsals.create_mode(this)
+        _note_unused(parsed)
+        return this, choose_mode(
+            in_place=in_place, has_generated_sites=sites is not None, per_task=per_task, debug=debug
+        )
 
     try:
         if options:
             from .run_series import run_series
 
             raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume, as_site=as_site))
-        with processes.usable(f"--runs {runs}"):
-            folder = (run_folder.latest if resume else run_folder.claim)(_expanded(Path(runs)), series.name)
-            this = prepare(jobs[0], folder)
+        with usable(f"--runs {runs}"):
+            this, mode = prepare(jobs[0], choose_directory(_expanded(Path(runs)), series.name, resume=resume))
     except FedJobError as e:
         _refuse(str(e))
-    raise typer.Exit(run_and_show(this, output, resume=resume))
+    raise typer.Exit(run_and_show(this, mode, output, resume=resume))
 
 
 def _refuse_given(options: Mapping[str, object], why: str) -> None:

@@ -16,14 +16,14 @@ from ..base.screen import console
 from ..base.terminal import discard_output, emit, say, say_error
 from ..base.text.formatting import names_text, plural
 from ..errors import FedJobError
-from ..local import debug_run, supervisor
+from ..local import execution
+from ..local.containers import InContainers
+from ..local.mode import Mode
 from ..local.run import Run
-from ..results.export.run_adapters import complete_adapters
-from ..results.report.page import write_reports
 from ..results.report.results import results
 from ..results.report.summary import read_outcome
 from ..results.trackers.companion import Companion
-from ..results.views.live import final_table, saving_text, showing
+from ..results.views.live import final_table, saving_text
 from ..telemetry import logs, privacy
 from ..telemetry.records import BEST_FILE, SITE_MODELS_FOLDER, STATISTICS_FILE, STATUS_FILE, read_status, to_json
 from ..telemetry.table_csv import ESTIMATES_FILE, FOREST_FILE, TABLES_FILE
@@ -48,30 +48,24 @@ def resume_command(arguments: Sequence[str], program: str = "fedjob") -> str:
 
 
 def run_and_show(
-    this: Run, output: Output, *, resume: bool, prints_results: bool = True, program: str = "fedjob"
+    this: Run, mode: Mode, output: Output, *, resume: bool, prints_results: bool = True, program: str = "fedjob"
 ) -> int:
     """Run a job, show its progress and print its results. Returns the exit code."""
     again = resume_command(sys.argv[1:], program)
     with Companion(this.job, this.folder, say_error) as trackers:
-        this.on_prepared = trackers.start
-        code = _run_and_show(this, output, again, resume=resume, prints_results=prints_results)
+        code = _run_and_show(this, mode, trackers, output, again, resume=resume, prints_results=prints_results)
         trackers.interrupted = code == EXIT_INTERRUPTED
     return code
 
 
-def _run_and_show(this: Run, output: Output, again: str, *, resume: bool, prints_results: bool) -> int:
+def _run_and_show(
+    this: Run, mode: Mode, trackers: Companion, output: Output, again: str, *, resume: bool, prints_results: bool
+) -> int:
     logs.as_text(logging.WARNING, "%(message)s")
     folder = Path(os.path.relpath(this.folder))
-    say_error(f"{'resuming' if resume else 'running'} {this.job.metadata.name} in {folder}")
-    if this.slowdown > 1:
-        simulating = f"simulating {len(this.job.spec.sites)} sites, {this.at_once} at a time"
-        say_error(f"{simulating}; timeouts are multiplied by {this.slowdown} to allow for the wait")
+    execution.announce(this, mode, folder, say_error, resume=resume)
     try:
-        if this.debug:
-            code = debug_run.debug_job(this, resume=resume, to_stderr=output == "json")
-        else:
-            with showing(this.status, console(stderr=output == "json"), this.folder):
-                code = supervisor.run_job(this, resume=resume)
+        code = execution.execute(this, mode, trackers, console(stderr=output == "json"), resume=resume)
     except KeyboardInterrupt:
         this.interrupted = True
         code = EXIT_INTERRUPTED
@@ -87,7 +81,7 @@ def _run_and_show(this: Run, output: Output, again: str, *, resume: bool, prints
         say_error(str(e))
         return EXIT_REFUSED
     _conclude(this, folder, code, output if prints_results else None, again)
-    if code == 0 and this.containers is not None:
+    if code == 0 and isinstance(mode, InContainers):
         return _judge_rehearsal(this)
     return code
 
@@ -104,12 +98,7 @@ def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: 
 
     A full disk or a closed stdout does not change the exit code.
     """
-    complete_adapters(folder, this.job.spec.model.base, is_local=True)
-    page = None
-    try:
-        page = write_reports(folder)
-    except (OSError, ValueError) as e:
-        this.unwritten = this.unwritten or f"report.html: {getattr(e, 'strerror', None) or e}"
+    page = execution.write_results(this, folder)
     try:
         if output is not None:
             (_print_document if output == "json" else _print_table)(folder, page, complete=code == 0)

@@ -15,7 +15,9 @@ from ..base.text.formatting import names_text
 from ..errors import FedJobError
 from ..jobfile import JobFileError, load
 from ..jobfile.job_series import Member, Series
-from ..local import containers, processes
+from ..local import containers
+from ..local.mode import Mode
+from ..local.paths import usable
 from ..local.run import Run
 from ..results import run_folder, series_folder
 from ..results.report.comparison_figures import list_gains, list_means
@@ -29,8 +31,8 @@ from .options import Output
 from .report import compare_folders, write_comparison
 from .run import EXIT_REFUSED, resume_command, run_and_show
 
-PrepareRun = Callable[[FederatedJob, Path], Run]
-"""Returns the run of a job in a run folder."""
+PrepareRun = Callable[[FederatedJob, Path], tuple[Run, Mode]]
+"""Returns the run of a job in a run directory, and its mode."""
 
 
 def run_series(
@@ -40,7 +42,7 @@ def run_series(
 
     Returns the exit code. Raises FedJobError if the series cannot start or go on.
     """
-    with processes.usable(f"--runs {runs}"):
+    with usable(f"--runs {runs}"):
         if resume:
             folder = series_folder.latest(runs, series.name)
             for earlier in filter(None, (series_folder.find_run(folder, member.name) for member in series.members)):
@@ -66,13 +68,13 @@ def run_series(
 
 def _run_member(member: Member, prepare: PrepareRun, folder: Path, output: Output) -> int:
     """Run or resume one job, unless it is complete; return its exit code."""
-    with processes.usable(str(folder)):
+    with usable(str(folder)):
         earlier = series_folder.find_run(folder, member.name)
         if earlier is not None and _is_complete(earlier):
             say_error(f"{member.name} is complete{_describe_changes(earlier, member.job)}")
             return 0
-        run = prepare(member.job, earlier or run_folder.claim(folder, member.name))
-    code = run_and_show(run, output, resume=earlier is not None, prints_results=False)
+        run, mode = prepare(member.job, earlier or run_folder.claim(folder, member.name))
+    code = run_and_show(run, mode, output, resume=earlier is not None, prints_results=False)
     if run.interrupted and code != EXIT_INTERRUPTED:  # the job had ended, but the series has not
         say_error(f"interrupted; resume with: {resume_command(sys.argv[1:])}")
         return EXIT_INTERRUPTED
@@ -100,7 +102,7 @@ def _describe_changes(folder: Path, job: FederatedJob) -> str:
 
 def _conclude(series: Series, folder: Path, output: Output) -> None:
     """Write the comparison of all jobs, and print it."""
-    with processes.usable(str(folder)):
+    with usable(str(folder)):
         found = [series_folder.find_run(folder, member.name) for member in series.members]
     folders = [path for path in found if path is not None]
     page = folder / COMPARISON_FILE

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -36,6 +36,11 @@ class Process:
     directory: Path
     environment: Mapping[str, str]
     budget: Budget
+    server: str = ""  # the address to which a site connects
+    takes_turns: bool = False  # whether the pool starts it, and lets it work in its turns
+    code_directory: Path | None = None  # where its tracebacks locate the job's files, if not in `directory`
+    explain: Callable[[str], str] = lambda _: ""  # returns what in its surroundings may have caused an error, or ""
+    withholds_words: bool = False  # the server and the status learn its exit code, but not its error
     started: Started | None = None
     restarts: int = 0
     due: float | None = None  # monotonic time of the next restart
@@ -45,7 +50,6 @@ class Process:
     has_joined: bool = False  # whether one of its ended processes had joined the job
     final: bool = False  # whether the server has been told that this site will not return
     said: int = 0  # offset of this process's output in its log, which earlier runs have started
-    withholds_words: bool = False  # the server and the status learn its exit code, but not its error
 
     @property
     def serves(self) -> bool:

@@ -1,15 +1,24 @@
-"""What a local run asks of a rehearsal, which runs the job's code in a site's containers."""
+"""The mode of a rehearsal, which runs the job's code in a site's containers."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol
 
+from typing_extensions import override
+
+from ..api import config as configuration
 from ..api.config import ServerConfig
+from ..base.environment import CODE_COPY, CODE_FOLDER, UNIX_SCHEME
+from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError
-from .child import SERVER
+from . import gpus
+from .child import SERVER, Process
+from .mode import Mode, share_cores, site_budget
+from .paths import group_by_data, locate_data, locate_outputs, warn_of_shared_data
+from .run import Run
 
 FOLDER = "containers"  # in the run folder of a rehearsal: the volumes of its containers
 
@@ -59,6 +68,90 @@ class Containers(Protocol):
         """Remove the containers that are left."""
 
 
+class InContainers(Mode):
+    """`--as-site`: each site runs in a container, and so does a server that has code of the job."""
+
+    def __init__(self, containers: Containers) -> None:
+        self._containers = containers
+
+    @override
+    def resume(self, run: Run, *, was_in_place: bool) -> None:
+        check_mode(run.folder, as_site=True)
+        if self._containers.is_assignment:
+            _check_unexposed(run.folder)
+
+    @override
+    def prepare_code(self, run: Run) -> None:
+        """Do nothing, as each container gets the job's files as a volume."""
+
+    @override
+    def make_initial_model(self, run: Run, target: Path) -> None:
+        self._containers.make_initial_model(target)
+
+    @override
+    def digest_scripts(self, run: Run) -> str:
+        return ""
+
+    @override
+    def close(self) -> None:
+        self._containers.close()
+
+    @override
+    def _define_server(self, run: Run, config: ServerConfig) -> Process:
+        server = super()._define_server(run, config)
+        if self._containers.server_socket is None:
+            return server
+        run.standby = None  # it would run the job's code outside a container
+        return replace(server, command=self._containers.prepare_server(config), directory=Path.cwd())
+
+    @override
+    def _define_sites(self, run: Run) -> Sequence[Process]:
+        spec = run.job.spec
+        readers = group_by_data(run)
+        if self._containers.is_assignment:  # each of its sites reads all of the data
+            readers = {}
+        visible = gpus.find_visible(configuration.inherited())
+        shares = gpus.assign(spec, visible)
+        processes = []
+        for site in spec.sites:
+            data = locate_data(run, site)
+            data_sites = readers.get(data, []) if data else []
+            devices = shares[site.name].split(",") if site.name in shares else visible
+            defaults = _list_defaults(run, data_sites)
+            inputs = SiteInputs(site.name, data, defaults, tuple(devices), locate_outputs(run, site.name))
+            processes.append(self._define_site(run, inputs))
+        warn_of_shared_data(readers)
+        return processes
+
+    def _define_site(self, run: Run, site: SiteInputs) -> Process:
+        environment = configuration.inherited()
+        if run.job.spec.trainer.processes_per_node > 1:
+            environment[TERMINATION_VARIABLE] = str(run.keys / f"{site.name}.error")
+        socket = self._containers.server_socket
+        return Process(
+            site.name,
+            self._containers.prepare_site(site),
+            Path.cwd(),
+            environment,
+            site_budget(run.job.spec),
+            server=f"{UNIX_SCHEME}{socket}" if socket else run.address_for(site.name),
+            code_directory=Path(CODE_COPY + CODE_FOLDER),
+        )
+
+    @override
+    def _explain(self, run: Run, error: str) -> str:
+        return self._containers.explain(error)
+
+
+def _list_defaults(run: Run, data_sites: list[str]) -> dict[str, str]:
+    """Return the variables with which a container divides cores and data as a plain run does, and so gives its bytes."""
+    inherited = configuration.inherited()
+    defaults = {name: inherited.get(name, value) for name, value in share_cores(len(run.job.spec.sites)).items()}
+    if len(data_sites) > 1:
+        defaults[configuration.DATA_SITES_VARIABLE] = " ".join(data_sites)
+    return defaults
+
+
 def check_mode(folder: Path, *, as_site: bool) -> None:
     """Raise ConfigError unless a run is resumed as it began. The sites of a rehearsal keep their state elsewhere."""
     was_rehearsal = (folder / FOLDER).is_dir()
@@ -68,7 +161,7 @@ def check_mode(folder: Path, *, as_site: bool) -> None:
         raise ConfigError(f"{folder.name} began without --as-site; leave out this option or --resume")
 
 
-def check_unexposed(folder: Path) -> None:
+def _check_unexposed(folder: Path) -> None:
     """Raise ConfigError if the job's code could write the state of a run, which a resumed run trusts."""
     if (folder / FOLDER / SERVER).exists():
         raise ConfigError(f"{folder.name}: a SiteJob with a custom workflow cannot be resumed; leave out --resume")

@@ -13,13 +13,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from ..api import FederatedJob
-from ..api.config import TURNS_VARIABLE
 from ..api.endings import Exit
 from ..telemetry.records import STATUS_FILE, write_status
 from . import python_command, subreaper
+from .paths import usable
 from .policies import PolicyFile
-from .processes import prepared, usable
 from .run import Run
+from .scripts import Scripts
 
 SITES_FILE = "debug.sites.json"  # in the folder of the keys
 _READ_ONCE = ("PYTHON", "LD_", "DYLD_", "OMP_", "MKL_", "OPENBLAS_", "CUDA_", "HIP_", "KERAS_", "JAX_", "XLA_", "TF_")
@@ -45,37 +45,41 @@ def find_obstacles(job: FederatedJob, policies: Mapping[str, PolicyFile]) -> Ite
             yield f"{name} differs between sites, but a process reads it once; set it in spec.trainer.env only"
 
 
-def debug_job(run: Run, *, resume: bool, to_stderr: bool) -> int:
-    """Prepare a run and wait for its process; return the exit code. Raises ConfigError and KeyboardInterrupt.
+class DebuggedScripts(Scripts):
+    """`--debug`: the sites are defined as in a plain run, and `debug_job` runs them and the server in one process."""
+
+    def __init__(self, *, in_place: bool, has_generated_sites: bool) -> None:
+        super().__init__(in_place=in_place)
+        self.has_generated_sites = has_generated_sites
+
+
+def debug_job(run: Run, *, to_stderr: bool) -> int:
+    """Wait for the process of a prepared run; return the exit code. Raises ConfigError and KeyboardInterrupt.
 
     to_stderr: whether all its output goes there, as standard output is for a document.
     """
-    with prepared(run, resume=resume):
-        with usable("TMPDIR"):
-            _describe_sites(run)
-        code = _run_in_foreground(run, stdout=2 if to_stderr else None)
-        run.over = True
-        if (end := run.result()) is not None:
-            return 0 if end.complete else 1
-        if code in _INTERRUPTED:
-            raise KeyboardInterrupt
-        status = run.status() or run.first_status()
-        if not status.ended:
-            why = f"the process of the sites ended with {Exit(code if code >= 0 else 128 - code)}"
-            with usable(str(run.folder)):
-                write_status(
-                    run.folder / STATUS_FILE, replace(status, state="Failed", reason="ScriptFailed", message=why)
-                )
-        return 1
+    with usable("TMPDIR"):
+        _describe_sites(run)
+    code = _run_in_foreground(run, stdout=2 if to_stderr else None)
+    run.over = True
+    if (end := run.result()) is not None:
+        return 0 if end.complete else 1
+    if code in _INTERRUPTED:
+        raise KeyboardInterrupt
+    status = run.status() or run.first_status()
+    if not status.ended:
+        why = f"the process of the sites ended with {Exit(code if code >= 0 else 128 - code)}"
+        with usable(str(run.folder)):
+            write_status(run.folder / STATUS_FILE, replace(status, state="Failed", reason="ScriptFailed", message=why))
+    return 1
 
 
 def _describe_sites(run: Run) -> None:
     sites = []
     for site in run.job.spec.sites:
         process = run.processes[site.name]
-        environment = {name: value for name, value in process.environment.items() if name != TURNS_VARIABLE}
         words = [*run.job.spec.trainer.command[1:], *site.args]
-        sites.append({"words": words, "directory": str(process.directory), "environment": environment})
+        sites.append({"words": words, "directory": str(process.directory), "environment": dict(process.environment)})
     (run.keys / SITES_FILE).write_text(json.dumps(sites), encoding="utf-8")
 
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ..api import FederatedJob
-from ..api import config as configuration
 from ..api.result import JobResult
-from ..base import cgroups
-from ..base.environment import UNIX_SCHEME
 from ..errors import StateError
 from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
@@ -34,7 +31,6 @@ from .ports import ADDRESS
 
 if TYPE_CHECKING:
     from ..pretrained.source import LocalBase
-    from .containers import Containers
     from .pool.site_pool import SitePool
     from .standby import Standby
 
@@ -50,22 +46,17 @@ class Run:
     source: Path
     data: Mapping[str, Path]
     watched: bool = False  # whether the processes serve metrics at the addresses in targets.json
-    in_place: bool = False  # whether scripts run in the job file's folder, and not each in a copy
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
-    pooled: bool = False  # whether the sites share memory and take turns, as with --sites
-    per_task: bool = False  # whether each script starts once for each task, as under Slurm
-    debug: bool = False  # whether the server and all scripts run in one process
-    containers: Containers | None = None  # in which the job's code runs, if this is a rehearsal
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
-    on_prepared: Callable[[], None] = lambda: None  # called once the run holds its folder
     uid: str = ""
     attempt: int = 1
+    at_once: int = field(init=False)  # the number of sites that work at the same time
     keys: Path = Path()
     port: int = 0
     aggregators: list[str] = field(default_factory=list)  # host:port of each
     metrics: dict[str, str] = field(default_factory=dict)  # process -> host:port
     processes: dict[str, Process] = field(default_factory=dict)
-    pool: SitePool | None = None  # while a pooled run has processes
+    pool: SitePool | None = None  # while sites take turns
     standby: Standby | None = None  # becomes the first server
     notices: FinalNotices = field(default_factory=FinalNotices)
     crashes: Crashes = field(default_factory=Crashes)
@@ -78,6 +69,7 @@ class Run:
 
     def __post_init__(self) -> None:
         self.job = self.job.anonymous()  # people share run folders and reports
+        self.at_once = len(self.job.spec.sites)
 
     @cached_property
     def base(self) -> LocalBase | None:
@@ -87,17 +79,6 @@ class Run:
         from ..pretrained.source import resolve  # loads numpy
 
         return resolve(self.job.spec.model.base, self.source)
-
-    @cached_property
-    def at_once(self) -> int:
-        """Number of sites that work at the same time. Those of split learning wait for each other in every batch."""
-        spec = self.job.spec
-        if not self.pooled or self.debug or spec.workflow.traits.runs_in_lockstep:
-            return len(spec.sites)
-        own = {variable.name: variable.value for variable in spec.trainer.env}
-        threads = own.get("OMP_NUM_THREADS") or configuration.inherited().get("OMP_NUM_THREADS", "")
-        each = spec.trainer.processes_per_node * (int(threads) if threads.isdecimal() else 1)
-        return min(max(cgroups.cores() // max(each, 1), 1), len(spec.sites))
 
     @property
     def slowdown(self) -> int:
@@ -125,8 +106,6 @@ class Run:
 
     def address_for(self, site: str) -> str:
         """Return the address to which a site connects: that of its aggregator, or of the server."""
-        if self.containers is not None and self.containers.server_socket is not None:
-            return f"{UNIX_SCHEME}{self.containers.server_socket}"
         return self.aggregators[self.job.spec.aggregator_of[site]] if self.aggregators else f"{ADDRESS}:{self.port}"
 
     def result(self) -> JobResult | None:

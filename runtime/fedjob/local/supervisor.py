@@ -1,4 +1,4 @@
-"""Supervisor of a local run: starts, restarts and stops the processes that `processes` defines."""
+"""Supervisor of a local run: starts, restarts and stops the processes that its mode defines."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import errno
 import logging
 import os
 import queue
-import re
 import shutil
 import signal
 import subprocess
@@ -18,10 +17,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from ..api import FailureRule, endings
-from ..api import config as configuration
 from ..api.restart_policy import End, decide, delay_seconds
 from ..api.result import Absence, JobResult
-from ..base.environment import CODE_COPY, CODE_FOLDER
 from ..base.text.absences import grouped
 from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
@@ -29,12 +26,11 @@ from ..client.process import local_exit
 from ..errors import ConfigError, JobFailed, NotAdmitted, ServerLost, StaleAttempt, Superseded
 from ..telemetry.records import STATUS_FILE, Status, write_status
 from ..trust.security import certificates
-from . import disk_check, subreaper, task_directory
+from . import disk_check, subreaper
 from .after_job import AfterJob
 from .child import SERVER, Process, Started
 from .log_tail import last_error_of, last_traceback_of
-from .memory_need import NoMemory
-from .processes import SPOOLS, prepared, usable
+from .paths import SPOOLS, usable
 from .run import Run
 
 _SERVER_REFUSES, _SERVER_STOPPED = 2, 143  # exit codes after which the server is not restarted
@@ -47,25 +43,10 @@ _GRACE_SECONDS = 10.0
 _LEAVING_SECONDS = 0.5  # for the server to notice by itself that a script has ended, before it is told
 _ROOM_SECONDS = 2.0  # between two checks of the disk
 _OVERTIME_SECONDS = 120.0  # after the job's deadlines, before a server counts as hung
-_OUTSIDE = re.compile(r"can't open file|FileNotFoundError.*\.\./")  # Python misses the script, or a file further up
 _OWN_RECORDS = ('{"audit":', '{"line":')  # which the client in a container logs, also after a traceback
-_OWN_FOLDERS = (
-    "each site runs in its own copy of the job file's folder; use an absolute path, or run the job with --in-place"
-)
 
 Exits = queue.SimpleQueue[tuple[Process, int | None]]  # with the exit code; None: it is a site's turn to start
 log = logging.getLogger("fedjob.local")
-
-
-def run_job(run: Run, *, resume: bool) -> int:
-    """Prepare and supervise a run; return its exit code. Raises ConfigError and KeyboardInterrupt."""
-    try:
-        with prepared(run, resume=resume):
-            return supervise(run)
-    except NoMemory:
-        if not resume:  # like any run that is refused
-            shutil.rmtree(run.folder, ignore_errors=True)
-        raise
 
 
 def supervise(run: Run) -> int:
@@ -77,11 +58,10 @@ def supervise(run: Run) -> int:
     exits: Exits = queue.SimpleQueue()
     until = time.monotonic() + run.longest_seconds + _OVERTIME_SECONDS
     try:
-        _let_server_await_scripts(run)
         for process in run.processes.values():
-            if process.serves or not run.pooled:
+            if not process.takes_turns:
                 _start(run, process, exits)
-        if run.pooled and not _start_pool(run, exits):
+        if any(script.takes_turns for script in run.scripts) and not _start_pool(run, exits):
             return 1
         while True:
             code = _step(run, exits, until)
@@ -104,13 +84,6 @@ def supervise(run: Run) -> int:
             shutil.rmtree(run.folder / SPOOLS, ignore_errors=True)
         if status := run.status():
             _write_status(run, status)
-
-
-def _let_server_await_scripts(run: Run) -> None:
-    """Keep the server for the values that scripts log after their loop. `_watch_last_scripts` limits that time."""
-    path = run.keys / "server.json"
-    with usable("TMPDIR"):
-        configuration.write(path, configuration.read_server(path).model_copy(update={"awaits_scripts": True}))
 
 
 def _start_pool(run: Run, exits: Exits) -> bool:
@@ -301,10 +274,7 @@ def _give_up(run: Run, process: Process, how: endings.Exit) -> int | None:
 
 def _cannot_start(run: Run) -> bool:
     """Return whether the script has failed at every site before it joined, so that restarts would only repeat that."""
-    if not all(script.failed_start and not _stages(run, script) for script in run.scripts):
-        return False
-    status = run.status()  # the client of an older release notes no stages
-    return status is None or all(site.state == "Absent" for site in status.sites)
+    return all(script.failed_start and not _stages(run, script) for script in run.scripts)
 
 
 def _fail_at_start(run: Run, last: Process, how: endings.Exit) -> int:
@@ -351,7 +321,7 @@ def _say_final(run: Run, site: Process, reason: str, message: str = "") -> None:
     """Notify the server, on behalf of a site, that its script will not be restarted."""
     site.final = True
     credentials = certificates.read(run.keys / site.name)
-    run.notices.say(run.address_for(site.name), credentials, run.attempt, reason, message)
+    run.notices.say(site.server, credentials, run.attempt, reason, message)
 
 
 def _end(run: Run, end: JobResult) -> None:
@@ -510,14 +480,8 @@ def _how(run: Run, process: Process, code: int) -> endings.Exit:
     said = (first_error and last_error_of(Path(first_error))) or last_error_of(
         _log_path(run, process.name), process.said
     )
-    hint = _find_hint(run, said)
+    hint = process.explain(said)
     return endings.Exit(code if code >= 0 else 128 - code, f"{said}; {hint}" if hint else said)
-
-
-def _find_hint(run: Run, error: str) -> str:
-    if run.containers is not None:
-        return run.containers.explain(error)
-    return _OWN_FOLDERS if _OUTSIDE.search(error) and not run.in_place else ""
 
 
 def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
@@ -526,14 +490,12 @@ def _traceback(run: Run, process: Process, how: endings.Exit) -> str:
         return ""
     text = last_traceback_of(_log_path(run, process.name), process.said, how.error)
     originals = "" if run.job.spec.trainer.files else f"{run.source}/"
-    advice = _find_hint(run, how.said)
+    advice = process.explain(how.said)
     hint = f"\nfedjob: {advice}" if text and advice else ""
     if text and how.error.startswith("bdb.BdbQuit"):
         hint = "\nfedjob: to stop at a breakpoint, add --debug"
-    copy = task_directory.locate(process.directory) if run.per_task and not run.in_place else process.directory
-    if run.containers is not None:
-        copy = Path(CODE_COPY + CODE_FOLDER)
-        text = "\n".join(line for line in text.splitlines() if not line.startswith(_OWN_RECORDS))
+    text = "\n".join(line for line in text.split("\n") if not line.startswith(_OWN_RECORDS))
+    copy = process.code_directory or process.directory
     return text.replace(f'File "{copy}/', f'File "{originals}') + hint
 
 

@@ -4,14 +4,14 @@ import os
 
 import psutil
 
-from fedjob.local import machine, processes
+from fedjob.local import machine, mode
 
 
 def test_threads_follow_the_cores_that_the_run_may_use():
     allowed = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(allowed)})
     try:
-        assert processes._shared_cores(sites=1) == {"OMP_NUM_THREADS": "1"}
+        assert mode.share_cores(sites=1) == {"OMP_NUM_THREADS": "1"}
     finally:
         os.sched_setaffinity(0, allowed)
 

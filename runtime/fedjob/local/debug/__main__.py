@@ -13,6 +13,7 @@ from ...api.config import read_server
 from ...client.process.local_exit import limit_exit
 from ...telemetry.logs import TextLines
 from ..debug_run import SITES_FILE
+from ..mode import SERVER_FILE
 from .job import DebugJob
 from .output import Output, Stream
 
@@ -20,7 +21,7 @@ from .output import Output, Stream
 def main() -> None:
     """Run the job. The command that has started this process reads its end from the run folder."""
     keys, source = map(Path, sys.argv[1:])
-    config = read_server(keys / "server.json")
+    config = read_server(keys / SERVER_FILE)
     sys.path[:] = [entry for entry in sys.path if Path(entry).absolute() != config.run]  # added by -m
     faulthandler.enable(2)
     _log_server_to(config.run / "logs" / "server.log")
