@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -232,11 +231,8 @@ def _check_files(options_by_path: Mapping[Path, Options], schema: Schema) -> dic
             with table_files.open_table(path) as file:
                 tables[str(path)] = validation.check(file, schema, options)
         except (OSError, ValueError) as e:
-            message = _describe(e)
-            if len(options_by_path) > 1 and message.endswith("--encoding"):
-                # An encoding for all files could garble the others, and so hide the keys that they share.
-                message += " " + shlex.quote(f"{path}=NAME")
-            say_error(message)
+            # An encoding for all files could garble the others, and so hide the keys that they share.
+            _report(e, one_of_several=path if len(options_by_path) > 1 else None)
     return tables
 
 
@@ -263,11 +259,12 @@ def _exit_on_error(command: str) -> Iterator[None]:
     except BrokenPipeError:
         raise
     except (ConfigError, OSError, ValueError) as e:
-        say_error(_describe(e))
+        _report(e)
         raise typer.Exit(_INVALID) from None
 
 
-def _describe(error: Exception) -> str:
+def _report(error: Exception, one_of_several: Path | None = None) -> None:
     if isinstance(error, OSError) and error.filename:
-        return f"{error.filename}: {error.strerror}"
-    return file_options.respell_arguments(str(error))
+        say_error(f"{error.filename}: {error.strerror}")
+    else:
+        say_error(file_options.respell_arguments(str(error), one_of_several))

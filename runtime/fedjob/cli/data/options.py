@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import shlex
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -37,12 +39,17 @@ AllRows = Annotated[
 ]
 
 
-def respell_arguments(message: str) -> str:
-    """Return a message of the reader with options in place of arguments: `--skip-lines 6` for `skip_lines=[6]`."""
+def respell_arguments(message: str, one_of_several: Path | None) -> str:
+    """Return a message of the reader with options in place of arguments: `--skip-lines 6` for `skip_lines=[6]`.
+
+    one_of_several: the file that the message is about, if the command reads others too.
+    """
 
     def respell(argument: re.Match[str]) -> str:
         option = "--" + argument[1].replace("_", "-")
         value = (argument[2] or "").strip("[]")
+        if option == "--encoding" and one_of_several:
+            value = shlex.quote(f"{one_of_several}=NAME")
         return option if value in ("", "True", "...") else f"{option} {value}"
 
     return _ARGUMENT.sub(respell, message)
