@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -18,7 +18,6 @@ from .ca.signer import LocalSigner
 from .ca.transit import RETRY_SECONDS, KmsError, Transit
 from .controllers.federatedjob import decide as federatedjob
 from .controllers.federatedsite.status import Hub, placed, remote_site_status, site_status
-from .controllers.sitejob import decide as sitejob
 from .engine.controller import Controller, Controllers
 from .engine.orphans import Orphans
 from .hub_api.catalogs import Catalogs
@@ -32,6 +31,7 @@ from .kube.earlier_claims import EarlierClaims
 from .kube.publications import Publications
 from .kube.submitters import Submitters
 from .replica import Program, Replica
+from .resources.ledger import Ledger
 from .resources.observed import Observed, Raw, SiteJob
 from .resources.plan import Issue, Manifest
 from .settings import HUB, SITE, Ports
@@ -84,7 +84,7 @@ def program(replica: Replica, ports: Ports) -> Program:
 
     controllers: Controllers = {
         HUB: Controller(store.job, federatedjob.desired_state, orphans.sweep_of, complete),
-        SITE: Controller(store.site_job, sitejob.desired_state),
+        SITE: replica.records.controller(),
     }
     return Program(
         controllers={name: found for name, found in controllers.items() if name in settings.controllers},
@@ -98,7 +98,7 @@ def program(replica: Replica, ports: Ports) -> Program:
             lambda: orphans.follow(sites.sent_namespaces, sites.wake_all),
             catalogs.follow,
         ),
-        statuses=Statuses(registry, sites).changed,
+        statuses=Statuses(registry, sites, replica.records.ledgers).changed,
         series=partial(site_series, store, sites),
     )
 
@@ -141,6 +141,7 @@ class Statuses:
 
     registry: Registry
     sites: SiteApi
+    ledgers: Mapping[str, Ledger]
     _known: dict[str, object] = field(default_factory=dict)  # by site: what its last status was made from
 
     def changed(self, now: datetime) -> Iterator[tuple[Raw, Manifest | None]]:
@@ -164,4 +165,4 @@ class Statuses:
             else:
                 yield raw, site_status(raw, placed(site, jobs), {site.namespace: closed} if closed else {}, now)
         if SITE in settings.controllers:
-            yield from policy_statuses(store, settings, None, now)
+            yield from policy_statuses(store, self.ledgers, settings, None, now)

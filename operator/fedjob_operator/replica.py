@@ -24,12 +24,8 @@ from prometheus_client.core import Metric
 from . import names
 from .backend import Backend
 from .engine.announcements import Announcements
-from .engine.audit import AuditLogs
 from .engine.controller import Controllers, Signer
-from .engine.histories import Histories
-from .engine.ledgers import Ledgers
 from .engine.reconcile import Reconciler
-from .engine.studies import Studies
 from .engine.workqueue import WorkQueue
 from .kube import children_check, client_counts
 from .kube.access_check import AccessCheck
@@ -44,10 +40,11 @@ from .resources.keys import Key
 from .resources.observed import Raw
 from .resources.plan import Manifest
 from .settings import SITE, Settings
-from .site_status import SiteStatusWriter, budget_spending
+from .site_records.records import SiteRecords
+from .site_status import SiteStatusWriter
 from .telemetry.health import Health
 from .telemetry.metrics import Metrics, QueueGauges
-from .telemetry.sites import LeaderCollector, audit_logs, privacy_budgets
+from .telemetry.sites import LeaderCollector
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +96,7 @@ class Replica:
         self.access = NamespaceAccess(self.store, settings, self.metrics)
         self.relist = Relist(self.cluster, self.store, self.access, self.metrics, self.queue.add)
         self._access_check = AccessCheck(self.cluster, self.relist, self.access)
-        self._audit = AuditLogs(backend.audit_cluster, self.store, settings, self.queue.add)
+        self.records = SiteRecords(self.cluster, backend.audit_cluster, self.store, settings, self.queue.add)
         self._watches = WatchState(time.monotonic)
         self._listed = False
         self._crd_problem: str | None = "the CRDs are not checked yet"
@@ -124,11 +121,7 @@ class Replica:
         self.health.before_scrape = self._measure
         self.health.leading = lambda: self.leading
         self.metrics.observe_store(self.store)
-        for series in (
-            program.series,
-            lambda _: audit_logs(self._audit.health()),
-            lambda _: privacy_budgets(budget_spending(self.store)),
-        ):
+        for series in (program.series, self.records.series):
             self.metrics.registry.register(LeaderCollector(lambda: self.leading, series))
         port = await self.health.serve(metrics_port, metrics_host)
         await program.start()
@@ -137,7 +130,7 @@ class Replica:
         try:
             await _until_one_ends(
                 self._lead(program),
-                _stopped(stop, program, self._audit),
+                _stopped(stop, program, self.records),
                 self.health.beat(),
                 self._log_readiness_for_ever(),
                 *(task() for task in program.always),
@@ -156,12 +149,10 @@ class Replica:
         await _first(hold, self.relist.fill())
         self._listed = True
         log.info("initial list complete; reconciling", extra=self.store.sizes())
-        ledgers = Ledgers(self.cluster, self.store, self.queue.add)
-        studies = Studies(self.cluster, self.store, self.queue.add)
         announcements = Announcements(self.cluster, self.store, self.settings)
         reconciler = Reconciler(
             self.cluster, self.store, self.queue, self.settings, self.metrics, program.controllers, program.signer,
-            self.access.doubt, self._audit, ledgers, Histories(self.cluster, self.store), studies,
+            self.access.doubt,
         )  # fmt: skip
 
         async def one_pass(key: Key) -> None:
@@ -171,7 +162,7 @@ class Replica:
                 self.queue.done(key)
 
         def statuses(now: datetime) -> Iterable[tuple[Raw, Manifest | None]]:
-            return self._audit.statuses(announcements.add_to_statuses(program.statuses(now), now), now)
+            return self.records.add_to_statuses(announcements.add_to_statuses(program.statuses(now), now), now)
 
         await _until_one_ends(
             _ended(hold),
@@ -180,7 +171,7 @@ class Replica:
             self._access_check.follow(),
             children_check.poll_for_ever(self.relist),
             SiteStatusWriter(self.cluster, self.access, statuses).tell_for_ever(),
-            *((self._audit.run(), ledgers.follow(), studies.follow()) if SITE in program.controllers else ()),
+            *(self.records.tasks() if SITE in program.controllers else ()),
             *((announcements.follow(),) if SITE in program.controllers else ()),
             *((client_counts.read_for_ever(self.store, self.queue.add),) if SITE in program.controllers else ()),
             *(self.queue.work(one_pass) for _ in range(self.settings.workers)),
@@ -265,18 +256,18 @@ class Replica:
         for key in note(kind.name, raw):
             self.queue.add(key)
         if kind is names.SITE_POLICY and SITE in self.settings.controllers:  # before the next version replaces this one
-            self._audit.look(raw["metadata"]["namespace"])
+            self.records.record_policy(raw["metadata"]["namespace"])
 
     def _measure(self) -> None:
         self.metrics.queue_depth.set(self.queue.depth())
         self.metrics.queue_oldest.set(self.queue.oldest_seconds())
 
 
-async def _stopped(stop: asyncio.Event, program: Program, audit: AuditLogs) -> None:
+async def _stopped(stop: asyncio.Event, program: Program, records: SiteRecords) -> None:
     await stop.wait()
     if program.stopping is not None:
         await program.stopping()
-    await audit.flush()
+    await records.flush()
 
 
 async def _ended(task: asyncio.Task[None]) -> None:

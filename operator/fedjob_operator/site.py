@@ -11,8 +11,6 @@ from datetime import datetime
 from prometheus_client.core import Metric
 
 from .controllers.common.conditions import TRUE
-from .controllers.sitejob import decide as sitejob
-from .engine.controller import Controller
 from .replica import Program, Replica
 from .settings import SITE
 from .site_link.connection import HubLink
@@ -39,14 +37,14 @@ def program(replica: Replica, hub: HubLink) -> Program:
             yield from approvals([Assigned(hub.site, settings.namespace, tuple(store.site_jobs()))], now)
 
     return Program(
-        controllers={SITE: Controller(store.site_job, sitejob.desired_state)},
+        controllers={SITE: replica.records.controller()},
         signer=hub,
         start=_ready,
         refresh=hub.load,
         resynced=_ready,
         always=(),
         leading=(hub.follow, hub.report, hub.follow_catalog),
-        statuses=lambda now: policy_statuses(store, settings, hub.state, now),
+        statuses=lambda now: policy_statuses(store, replica.records.ledgers, settings, hub.state, now),
         stopping=hub.farewell,
         series=series,
     )

@@ -6,20 +6,18 @@ import asyncio
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from fedjob.api.v1alpha1.budget import PrivacyBudget
-
 from . import names
 from .controllers.common.conditions import State
-from .controllers.sitepolicy.budgets import spending
 from .controllers.sitepolicy.status import policy_status
 from .kube.cache import POLICY_NAME, Place, Store, place_of
 from .kube.cluster import ApiError, Cluster
 from .kube.namespace_access import NamespaceAccess
 from .kube.site_key import SiteKeys
+from .resources.ledger import Ledger
 from .resources.observed import Raw, SiteJob
 from .resources.plan import Manifest, with_status
 from .settings import Settings
@@ -70,7 +68,7 @@ class SiteStatusWriter:
 
 
 def policy_statuses(
-    store: Store, settings: Settings, connected: State | None, now: datetime
+    store: Store, ledgers: Mapping[str, Ledger], settings: Settings, connected: State | None, now: datetime
 ) -> Iterator[tuple[Raw, Manifest | None]]:
     """Yield the SitePolicies within reach, each with its new status. connected: None in the hub's cluster."""
     places: defaultdict[str, list[SiteJob]] = defaultdict(list)
@@ -78,15 +76,8 @@ def policy_statuses(
         places[job.namespace].append(job)
     for raw in _policies(store):
         space = raw["metadata"]["namespace"]
-        key, ledger = store.site_keys.get(space), store.ledgers.get(space)
-        yield raw, policy_status(raw, places[space], key, connected, now, ledger, settings)
-
-
-def budget_spending(store: Store) -> Iterator[tuple[str, PrivacyBudget, float]]:
-    """Yield the namespace of each privacy budget, the budget, and the ε that is spent of it."""
-    for space, ledger in store.ledgers.items():
-        if policy := store.raw(names.SITE_POLICY.name, space, POLICY_NAME):
-            yield from ((space, *each) for each in spending(policy, ledger))
+        key = store.site_keys.get(space)
+        yield raw, policy_status(raw, places[space], key, connected, now, ledgers.get(space), settings)
 
 
 def _policies(store: Store) -> Iterator[Raw]:

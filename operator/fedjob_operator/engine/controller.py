@@ -41,18 +41,39 @@ async def _as_it_is(seen: S) -> S:
     return seen
 
 
+def _never(_seen: object, _plan: Plan) -> bool:
+    return False
+
+
+async def _whole_plan(_key: Key, _seen: object, plan: Plan) -> tuple[Plan, str]:
+    return plan, ""
+
+
+async def _nothing_more(_key: Key, _seen: object, _plan: Plan) -> None:
+    """The plan is all that a reconcile does."""
+
+
 @dataclass(frozen=True)
 class Controller(Generic[S]):
-    """A kind of resource.
+    """A kind of resource, as the hooks that a reconcile calls.
 
-    observe: returns the snapshot of a key, None if the resource is gone. decide: pure. gone: called after a resource was deleted.
-    complete: adds to a snapshot what only a request can tell.
+    observe: Returns the snapshot of a key, or None if the resource is gone.
+    decide: Returns the plan for a snapshot, without I/O.
+    gone: Called after a resource was deleted.
+    complete: Adds to a snapshot what only a request can find out.
+    must_confirm: Returns whether a plan may run only if the API server confirms that the resource has not changed.
+    before_acting: Returns the part of a plan that may run now, and why the rest is held back if that may last. It is
+        also called for a plan of which only the status is written, to report an error.
+    after_acting: Called with that part once it has run without an error.
     """
 
     observe: Callable[[Key], S | None]
     decide: Callable[[S, datetime, Settings, Trust], Plan]
     gone: Callable[[Key], Awaitable[None]] = _nothing
     complete: Callable[[S], Awaitable[S]] = _as_it_is
+    must_confirm: Callable[[S, Plan], bool] = _never
+    before_acting: Callable[[Key, S, Plan], Awaitable[tuple[Plan, str]]] = _whole_plan
+    after_acting: Callable[[Key, S, Plan], Awaitable[None]] = _nothing_more
 
 
 Controllers = dict[str, Controller[Any]]

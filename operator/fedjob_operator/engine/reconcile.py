@@ -5,8 +5,8 @@ create meets the object, and the response shows it. It is not harmless for two s
 the API server: a new run of a server or script starts only if no pod of another run is live, and a job's
 SiteJobs are deleted only if the job is really gone.
 
-Conversely, the store may still have a deleted SiteJob whose Job is already gone. The audit log would call that run
-replaced, so this case is checked with the API server too.
+Conversely, the store may still have a resource that was deleted. Where that matters, its controller asks for a check
+with `must_confirm`.
 """
 
 from __future__ import annotations
@@ -22,22 +22,17 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.trust.security import certificates
 
 from .. import names
-from ..controllers.audit import sightings
 from ..kube import certificate_secret, events, limit_ranges, peer_key
 from ..kube.cache import Store
 from ..kube.cluster import ApiError, Cluster
 from ..kube.concurrency import gather_all
 from ..kube.lease import LeadershipLost
 from ..resources.keys import Key
-from ..resources.observed import ObservedSite, Raw, keeps, owner_uid, read_pod
+from ..resources.observed import Raw, keeps, owner_uid, read_pod
 from ..resources.plan import KMS_UNAVAILABLE, Create, Delete, Issue, Manifest, NotSigned, Plan, with_status
 from ..settings import Settings
 from ..telemetry.metrics import Metrics
-from .audit import AuditLogs
 from .controller import Controllers, Signer, Snapshot
-from .histories import Histories
-from .ledgers import Ledgers
-from .studies import Studies
 from .workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
@@ -72,10 +67,6 @@ class Reconciler:
     controllers: Controllers
     signer: Signer
     doubt: Callable[[], None]
-    audit: AuditLogs
-    ledgers: Ledgers
-    histories: Histories
-    studies: Studies
     _advanced: set[Key] = field(default_factory=set)  # keys whose current reconcile has changed something
     _fresh: set[Key] = field(default_factory=set)  # keys whose first status we wrote, so that no certificate exists yet
 
@@ -115,6 +106,7 @@ class Reconciler:
             self.metrics.pass_seconds.labels(key.controller).observe(time.monotonic() - began)
 
     async def _pass(self, key: Key) -> float | None:
+        controller = self.controllers[key.controller]
         seen = await self._observe(key)
         if seen is None:
             self.queue.forget(key)
@@ -122,20 +114,18 @@ class Reconciler:
             self.store.unsigned.pop(key, None)
             self.store.certificates.pop((key.namespace, key.name), None)  # of a SiteJob, whose Secret has its name
             self._fresh.discard(key)
-            self.audit.gone(key)
-            self.histories.gone(key)
-            await self.controllers[key.controller].gone(key)
+            await controller.gone(key)
             return None
         plan = self._decide(key, seen)
-        if isinstance(seen, ObservedSite) and sightings.has_lost_its_job(seen, plan):
+        if controller.must_confirm(seen, plan):
             await self._check_is_current(seen.raw)
-        plan, held = await self._record(key, seen, plan)
+        plan, held = await controller.before_acting(key, seen, plan)
         try:
             unchanged = await self._act(key, seen, plan) or held
         except Outdated:
             await self._look_again(seen.raw["kind"], seen.raw)
             raise
-        await self.histories.keep(key, seen, plan)  # of a plan without a start: no record may delay a stop
+        await controller.after_acting(key, seen, plan)
         if unchanged:
             await self._complain(key, await limit_ranges.named(self.cluster, key.namespace, unchanged))
             return min(plan.again or _REFUSED_SECONDS, _REFUSED_SECONDS)
@@ -145,18 +135,10 @@ class Reconciler:
             return min(plan.again or _REFUSED_SECONDS, _REFUSED_SECONDS)
         return plan.again
 
-    async def _record(self, key: Key, seen: Snapshot, plan: Plan) -> tuple[Plan, str]:
-        """Return a plan without what the site's history or audit log does not have yet, and why if that may last."""
-        unkept = await self.histories.keep(key, seen, plan) if plan.create else ""
-        plan, held = self.audit.record(key, seen, replace(plan, create=()) if unkept else plan)
-        return plan, unkept or held
-
     async def _observe(self, key: Key) -> Any:
         """Return the snapshot of a key. Reads the Secret of its certificate if this process has not done so yet."""
         controller = self.controllers[key.controller]
         seen = controller.observe(key)
-        if isinstance(seen, ObservedSite):
-            seen = await self.studies.complete(seen)
         return seen if seen is None else await self._with_certificate(key, await controller.complete(seen))
 
     async def _with_certificate(self, key: Key, seen: Any) -> Any:
@@ -174,8 +156,6 @@ class Reconciler:
         return replace(seen, certificate=present)
 
     def _decide(self, key: Key, seen: Snapshot) -> Plan:
-        if isinstance(seen, ObservedSite):
-            seen = replace(seen, is_audited=self.audit.can_record(key.namespace))
         return self.controllers[key.controller].decide(seen, datetime.now(UTC), self.settings, self.signer.trust)
 
     # ------------------------------------------------------------------------------------------------ acting
@@ -211,11 +191,6 @@ class Reconciler:
         for create in plan.create:
             await self._create(key, raw, create)
         await self._delete_all(key, plan)
-        if plan.charge is not None and isinstance(seen, ObservedSite):
-            await self.ledgers.charge(seen, plan.charge)
-        if plan.studies is not None:
-            await self.studies.write(key.namespace, plan.studies)
-            self.queue.add(key)
         if plan.record is not None:
             await self._write_record(key, plan.record)
         return unchanged
@@ -429,12 +404,13 @@ class Reconciler:
         if self.store.last_error.get(key) == why:
             return
         self.store.last_error[key] = why
-        seen = self.controllers[key.controller].observe(key)
+        controller = self.controllers[key.controller]
+        seen = controller.observe(key)
         if seen is None:
             return
         raw = seen.raw
         try:
-            plan, _ = await self._record(key, seen, self._decide(key, seen))
+            plan, _ = await controller.before_acting(key, seen, self._decide(key, seen))
             if plan.status is not None and await self._write_status(key, raw, plan.status):
                 await gather_all(*(events.tell(self.cluster, self.metrics, raw, event) for event in plan.events))
         except ApiError as e:

@@ -24,14 +24,12 @@ from typing import TypeVar
 from fedjob.api.limits import UNDECIDED_JOBS
 from fedjob.api.v1alpha1.adoption import awaited_claim, job_uid
 from fedjob.telemetry.site_record import SiteRecord
-from fedjob.trust.approvals.register import Register
 
 from .. import names
 from ..names import Kind
 from ..resources.claim import Claim, read_claim
 from ..resources.initial_model import source_job
 from ..resources.keys import Key, keys
-from ..resources.ledger import Ledger
 from ..resources.observed import (
     BatchJob,
     Certificate,
@@ -124,8 +122,6 @@ class Store:
     _deleted_pods: dict[str, tuple[Pod, ...]] = field(default_factory=dict)
     certificates: dict[tuple[str, str], Certificate] = field(default_factory=dict)
     site_keys: dict[str, SiteKey] = field(default_factory=dict)  # by namespace
-    studies: dict[str, Register] = field(default_factory=dict)  # by namespace
-    ledgers: dict[str, Ledger] = field(default_factory=dict)  # by namespace, if its policy has budgets
     scraped: dict[str, SiteRecord] = field(default_factory=dict)  # by UID of a client's pod
     # UID of a Job without pods, or of a pod without its volumes: the reason, which only events tell.
     _refused: dict[str, str] = field(default_factory=dict)
@@ -225,16 +221,6 @@ class Store:
         """Return the listed objects that are newer than the cached ones and have not been deleted since."""
         here = [raw for raw in raws if raw["metadata"]["uid"] not in self.recently_deleted]
         return [raw for raw in here if int(raw["metadata"]["resourceVersion"]) > self._version(place_of(kind, raw))]
-
-    def new_ledger(self, space: str, ledger: Ledger) -> tuple[Key, ...]:
-        """Store the ledger of a namespace. Return the keys to reconcile."""
-        self.ledgers[space] = ledger
-        return self._site_job_keys(space)
-
-    def new_studies(self, space: str, register: Register) -> tuple[Key, ...]:
-        """Store the approved studies of a namespace. Return the keys to reconcile."""
-        self.studies[space] = register
-        return self._site_job_keys(space)
 
     def add_foreign(self, key: Key, kind: str, raw: Raw) -> None:
         """Note a foreign object that has a name that the key needs."""
@@ -413,12 +399,15 @@ class Store:
             pods=self._pods(mine),
             children=self._children(mine, raw["metadata"]["uid"]),
             certificate=self.certificates.get((key.namespace, key.name)),
-            ledger=self.ledgers.get(key.namespace),
-            studies=self.studies.get(key.namespace),
             scraped=tuple(self.scraped[pod.uid] for pod in self._records(Pod, mine) if pod.uid in self.scraped),
             last_error=self.last_error.get(key, ""),
             bases_in_use=self._list_bases_in_use(key.namespace) if "base" in raw["spec"] else (),
         )
+
+    def site_job_keys(self, namespace: str) -> tuple[Key, ...]:
+        """Return the keys of a namespace's SiteJobs, except those of sites in other clusters."""
+        there = self._records(SiteJob, (p for p in self._of_kind[names.SITE_JOB.name] if p[1] == namespace))
+        return tuple(Key(SITE, job.namespace, job.name) for job in there if not job.remote)
 
     def _list_bases_in_use(self, namespace: str) -> tuple[str, ...]:
         places = [place for place in self._of_kind[names.SITE_JOB.name] if place[1] == namespace]
@@ -655,12 +644,8 @@ class Store:
             jobs = self._of_kind[names.FEDERATED_JOB.name]
             return tuple(Key(HUB, p[1], p[2]) for p in jobs if name in self._wanted(p))
         if kind == names.SITE_POLICY.name:
-            return self._site_job_keys(namespace)
+            return self.site_job_keys(namespace)
         return seen.keys
-
-    def _site_job_keys(self, namespace: str) -> tuple[Key, ...]:
-        there = self._records(SiteJob, (p for p in self._of_kind[names.SITE_JOB.name] if p[1] == namespace))
-        return tuple(Key(SITE, job.namespace, job.name) for job in there if not job.remote)
 
     def _put(self, place: Place, raw: Raw, version: int) -> _Seen:
         kind, metadata, reader = place[0], raw["metadata"], _READERS.get(place[0])

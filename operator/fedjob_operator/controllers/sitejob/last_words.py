@@ -1,7 +1,7 @@
 """The one exit for what a site reports about its pods, on a cluster and on a machine.  PURE
 
 The hub reads the status of a SiteJob, so the steps that compose it get only the pods of `as_told`. Their messages are
-rebuilt from what the policy releases; no line of a log is among that. `engine.audit` records each new message.
+rebuilt from what the policy releases; no line of a log is among that. The audit log records each new message.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ def test_a_policy_that_is_deleted_while_statuses_are_written_is_skipped() -> Non
         policies[space] = thing(names.SITE_POLICY, "default", 5) | {"spec": {"rules": []}}
         policies[space]["metadata"] |= {"namespace": space, "uid": space, "generation": 1}
         store.see(names.SITE_POLICY.name, policies[space])
-    statuses = policy_statuses(store, Settings("hub", "runtime:1", "test"), None, datetime.now(UTC))
+    statuses = policy_statuses(store, {}, Settings("hub", "runtime:1", "test"), None, datetime.now(UTC))
     del policies[next(statuses)[0]["metadata"]["namespace"]]
     store.gone(names.SITE_POLICY.name, policies.popitem()[1])
     assert [raw["metadata"]["namespace"] for raw, _ in statuses] == list(policies)

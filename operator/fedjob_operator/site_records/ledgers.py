@@ -1,6 +1,6 @@
 """The reader and writer of the sites' ledgers.
 
-Decisions use the ledger in the store, which may be stale. A charge is written by compare-and-swap over the version that
+Decisions use the cached ledger, which may be stale. A charge is written by compare-and-swap over the version that
 it was decided for, so two jobs, or two leaders, cannot both spend the rest of a budget.
 """
 
@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
+from fedjob.api.v1alpha1.budget import PrivacyBudget
 from fedjob.trust.policy.budgets import Quote, rounded_up
 
 from .. import names
+from ..controllers.sitepolicy.budgets import spending
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.cluster import ApiError, Cluster
 from ..resources import ledger
@@ -36,13 +38,14 @@ class Ledgers:
     cluster: Cluster
     store: Store
     reconcile: Callable[[Key], None]
+    cached: dict[str, Ledger] = field(default_factory=dict)  # as last read, by namespace
     # A slow read must not replace the ledger that a later charge has stored.
     _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
 
     async def follow(self) -> None:
         """Read the ledgers periodically, until cancelled."""
         while True:
-            for namespace in {*self.store.ledgers, *self.store.namespaces_of(names.SITE_POLICY.name)}:
+            for namespace in {*self.cached, *self.store.namespaces_of(names.SITE_POLICY.name)}:
                 await self._refresh(namespace)
             await asyncio.sleep(_LOOK_SECONDS)
 
@@ -56,6 +59,12 @@ class Ledgers:
             facts = quote.charge.model_dump() | amounts
             await self._write(ledger.extended(namespace, seen.ledger, datetime.now(UTC), ledger.CHARGE, facts))
         await self._refresh(namespace)
+
+    def list_spending(self) -> Iterator[tuple[str, PrivacyBudget, float]]:
+        """Yield the namespace of each privacy budget, the budget, and the ε that is spent of it."""
+        for namespace, found in self.cached.items():
+            if policy := self.store.raw(names.SITE_POLICY.name, namespace, POLICY_NAME):
+                yield from ((namespace, *each) for each in spending(policy, found))
 
     async def _is_current(self, raw: Raw) -> bool:
         """Ask the API server whether an object still has this spec, as a charge cannot be undone."""
@@ -75,12 +84,12 @@ class Ledgers:
                 raise
 
     async def _refresh(self, namespace: str) -> None:
-        """Put the present ledger into the store, and queue the SiteJobs if it has changed."""
+        """Cache the present ledger, and queue the SiteJobs if it has changed."""
         async with self._locks[namespace]:
             policy = self.store.raw(names.SITE_POLICY.name, namespace, POLICY_NAME)
-            before = self.store.ledgers.get(namespace)
+            before = self.cached.get(namespace)
             if policy is None or not policy["spec"].get("budgets") or namespace in self.store.forbidden:
-                self.store.ledgers.pop(namespace, None)
+                self.cached.pop(namespace, None)
                 return
             try:
                 found = await self._read(namespace, policy, before or Ledger())
@@ -93,7 +102,8 @@ class Ledgers:
                     return
                 found = Ledger(count=before.count if before else 0, problem=ledger.NOT_STORED, message=str(e))
             if found != before:
-                for key in self.store.new_ledger(namespace, found):
+                self.cached[namespace] = found
+                for key in self.store.site_job_keys(namespace):
                     self.reconcile(key)
 
     async def _read(self, namespace: str, policy: Raw, before: Ledger) -> Ledger:

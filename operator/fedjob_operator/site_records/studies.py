@@ -1,6 +1,6 @@
 """The reader and writer of the sites' registers of approved studies.
 
-Decisions use the register in the store, which may be stale. A job is counted by compare-and-swap over the version that
+Decisions use the cached register, which may be stale. A job is counted by compare-and-swap over the version that
 it was decided for, so it can neither take a place that is gone nor join a study that has been withdrawn.
 """
 
@@ -34,6 +34,7 @@ class Studies:
     cluster: Cluster
     store: Store
     reconcile: Callable[[Key], None]
+    cached: dict[str, Register] = field(default_factory=dict)  # as last read, by namespace
     # A slow read must not replace the register that a later count has stored.
     _locks: defaultdict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
 
@@ -54,9 +55,9 @@ class Studies:
         namespace = seen.raw["metadata"]["namespace"]
         if "scope" not in (seen.raw["spec"].get("study") or {}) or seen.policy is None:
             return replace(seen, studies=None)
-        if namespace not in self.store.studies:
+        if namespace not in self.cached:
             await self._refresh(namespace)
-        return replace(seen, studies=self.store.studies[namespace])
+        return replace(seen, studies=self.cached[namespace])
 
     async def write(self, namespace: str, register: Register) -> None:
         """Store a register, unless it has changed since it was read. Raises ApiError."""
@@ -71,7 +72,7 @@ class Studies:
         await self._refresh(namespace)
 
     def _may_change(self, namespace: str) -> bool:
-        register = self.store.studies.get(namespace)
+        register = self.cached.get(namespace)
         if namespace in self.store.forbidden:
             return False
         if register is None:
@@ -80,13 +81,13 @@ class Studies:
         return is_in_force or bool(self.store.uids(names.SITE_JOB.name, namespace))
 
     async def _refresh(self, namespace: str) -> None:
-        """Put the present register into the store, and queue the SiteJobs if an approval has changed."""
+        """Cache the present register, and queue the SiteJobs if an approval has changed."""
         async with self._locks[namespace]:
-            before = self.store.studies.get(namespace)
+            before = self.cached.get(namespace)
             found = await self._read(namespace, before)
-            keys = self.store.new_studies(namespace, found)
+            self.cached[namespace] = found
             if before is not None and _summarize(before) != _summarize(found):
-                for key in keys:
+                for key in self.store.site_job_keys(namespace):
                     self.reconcile(key)
 
     async def _read(self, namespace: str, before: Register | None) -> Register:

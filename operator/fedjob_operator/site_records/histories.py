@@ -33,13 +33,11 @@ class Histories:
     _settled: dict[Key, object] = field(default_factory=dict)  # spares the digest of an unchanged assignment
 
     def gone(self, key: Key) -> None:
-        """Note that a resource was deleted."""
+        """Note that a SiteJob was deleted."""
         self._settled.pop(key, None)
 
-    async def keep(self, key: Key, seen: object, plan: Plan) -> str:
+    async def keep(self, key: Key, seen: ObservedSite, plan: Plan) -> str:
         """Store the decision in a plan for a SiteJob. Return why its script may not start, else "". Raises ApiError."""
-        if not isinstance(seen, ObservedSite):
-            return ""
         job = StoredJob({**seen.raw, "status": plan.status or seen.raw.get("status")})
         metadata = job.raw["metadata"]
         version = metadata["uid"], metadata["generation"], job.is_judged, condition(job.raw, "Accepted")

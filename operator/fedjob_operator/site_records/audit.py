@@ -10,11 +10,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 
 from fedjob.api.limits import AUDIT_BACKLOG
+from fedjob.trust.approvals.register import Register
 
 from .. import names
 from ..controllers.audit import segments, sightings, status
@@ -25,6 +27,7 @@ from ..kube.cluster import Cluster
 from ..kube.lease import LeadershipLost
 from ..resources.audit_health import AuditHealth
 from ..resources.keys import Key
+from ..resources.ledger import Ledger
 from ..resources.observed import ObservedSite, Raw
 from ..resources.plan import Manifest, Plan
 from ..settings import SITE, Settings
@@ -42,10 +45,20 @@ class AuditLogs:
     """The logs of all sites of this operator. reconcile: queues a SiteJob. Use it only once the store is complete.
 
     cluster: a client without a bound on its connections, of which a slow log holds one.
+    ledgers, studies: live views by namespace, whose changes the logs record.
     """
 
-    def __init__(self, cluster: Cluster, store: Store, settings: Settings, reconcile: Callable[[Key], None]) -> None:
-        self._cluster, self._store, self._settings, self._reconcile = cluster, store, settings, reconcile
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: Store,
+        settings: Settings,
+        ledgers: Mapping[str, Ledger],
+        studies: Mapping[str, Register],
+        reconcile: Callable[[Key], None],
+    ) -> None:
+        self._store = store
+        self._create_log = partial(_SiteLog, cluster, store, settings, ledgers, studies, reconcile)
         self._logs: dict[str, _SiteLog] = {}
         self._new: asyncio.Queue[_SiteLog] = asyncio.Queue()
 
@@ -73,18 +86,16 @@ class AuditLogs:
         self._log(namespace).look()
 
     def gone(self, key: Key) -> None:
-        """Note that a resource was deleted."""
-        if key.controller == SITE and key.namespace in self._logs:
+        """Note that a SiteJob was deleted."""
+        if key.namespace in self._logs:
             self._logs[key.namespace].gone(key.name)
 
     def can_record(self, namespace: str) -> bool:
         """Return whether the log of a namespace takes new entries."""
         return self._log(namespace).can_record
 
-    def record(self, key: Key, seen: object, plan: Plan) -> tuple[Plan, str]:
+    def record(self, key: Key, seen: ObservedSite, plan: Plan) -> tuple[Plan, str]:
         """Record a plan for a SiteJob. Return it, without a start that is not stored, and why if that may last."""
-        if not isinstance(seen, ObservedSite):
-            return plan, ""
         if self._store.uid(names.SITE_JOB.name, key.namespace, key.name) != seen.raw["metadata"]["uid"]:
             return replace(plan, create=()), ""  # deleted since the snapshot
         return self._log(key.namespace).record(key.name, seen, plan)
@@ -107,7 +118,7 @@ class AuditLogs:
 
     def _log(self, namespace: str) -> _SiteLog:
         if namespace not in self._logs:
-            site = _SiteLog(self._cluster, self._store, self._settings, namespace, self._reconcile)
+            site = self._create_log(namespace)
             self._logs[namespace] = site
             self._new.put_nowait(site)
         return self._logs[namespace]
@@ -141,9 +152,20 @@ class _SiteLog:
     """The log of a namespace: what has been queued for its writer, and which SiteJobs wait for that."""
 
     def __init__(
-        self, cluster: Cluster, store: Store, settings: Settings, namespace: str, reconcile: Callable[[Key], None]
+        self,
+        cluster: Cluster,
+        store: Store,
+        settings: Settings,
+        ledgers: Mapping[str, Ledger],
+        studies: Mapping[str, Register],
+        reconcile: Callable[[Key], None],
+        namespace: str,
     ) -> None:
-        self._store, self._namespace, self._reconcile = store, namespace, reconcile
+        self._store = store
+        self._ledgers = ledgers
+        self._studies = studies
+        self._reconcile = reconcile
+        self._namespace = namespace
         marks = store.digests(names.CONFIG_MAP.name, namespace)
         numbers = set(map(segments.number_of, marks)) - {0}
         self.writer = Writer(cluster, store, namespace, numbers, self)
@@ -179,12 +201,12 @@ class _SiteLog:
             if policy.version != self._policy:
                 self.writer.add(policy)
             self._policy, self._policy_seen = policy.version, version
-        ledger = self._store.ledgers.get(self._namespace)
+        ledger = self._ledgers.get(self._namespace)
         entries = ledger.entries if ledger is not None and not ledger.problem else ()
         if entries and entries[-1].hash != self._ledger_seen:
             self.writer.add(LedgerSighting(entries))
             self._ledger_seen = entries[-1].hash
-        studies = self._store.studies.get(self._namespace)
+        studies = self._studies.get(self._namespace)
         if studies is not None and studies.approvals and studies.version != self._studies_seen:
             self.writer.add(StudySighting(studies.approvals))
             self._studies_seen = studies.version
