@@ -26,7 +26,6 @@ from ...privacy.secure_aggregation.settings import masking_of
 from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
 from ...telemetry.records import HISTORY_FILE, STATISTICS_FILE, STATUS_FILE, read_history
 from ...telemetry.table_csv import DERIVED_FILES, TABLES_FILE
-from ...tensors.precision import KEEP
 from . import opened_round, sent_tasks
 from .job_record import JobRecord
 from .journal import Journal
@@ -120,7 +119,7 @@ def _may_have_unusable_updates(spec: JobSpec, last: Attempt | None, scripts: str
     was_recorded = last is not None and (bool(last.scripts) or not scripts)
     if was_recorded:
         return False
-    return spec.workflow.traits.models_stay_at_sites or spec.model.exchange.dtype != KEEP
+    return spec.workflow.traits.models_stay_at_sites or spec.model.exchange.dtype != "Keep"
 
 
 def _join_workflow_code(config: ServerConfig) -> str:
