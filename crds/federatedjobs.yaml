@@ -1654,7 +1654,7 @@ spec:
                     maximum: 2592000
                     default: 300
                   serverLostSeconds:
-                    description: Seconds that a client waits for a lost server. On a hub with the compatibility version 0.1, the default is 600.
+                    description: Seconds that a client waits for a lost server.
                     type: integer
                     format: int64
                     minimum: 1
@@ -1741,8 +1741,7 @@ spec:
                       message: 'name: must be unique'
               startWhen:
                 description: 'When the job gets its pods. AllDecided: once every site has accepted, refused or denied it. Quorum: once enough
-                  sites for a round have accepted it, so the result may lack the others. Default: AllDecided; Quorum at a hub with an earlier
-                  compatibilityVersion.'
+                  sites for a round have accepted it, so the result may lack the others. Default: AllDecided.'
                 type: string
                 enum:
                 - AllDecided
@@ -2324,7 +2323,7 @@ spec:
                 format: int64
                 minimum: 0
               compatibilityVersion:
-                description: Earlier version of fedjob whose defaults and reasons the job keeps.
+                description: 'Set if the job started with other defaults, which it keeps: a serverLostSeconds of 600, and its quorum.'
                 type: string
                 enum:
                 - '0.1'
@@ -3367,10 +3366,6 @@ spec:
     - name: Failure
       jsonPath: .status.failure
       type: string
-      priority: 1
-    - name: Running
-      jsonPath: .status.runningTime
-      type: date
       priority: 1
     - name: Age
       jsonPath: .metadata.creationTimestamp

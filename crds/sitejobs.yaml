@@ -1766,8 +1766,8 @@ spec:
                 type: string
                 maxLength: 4096
               approvedDigest:
-                description: 'Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval applies to no other
-                  assignment. Allowed: 64 hexadecimal digits.'
+                description: 'Digest of the assignment that was accepted with an approval of 16 digits. That approval applies to no other assignment.
+                  Allowed: 64 hexadecimal digits.'
                 type: string
                 minLength: 64
                 maxLength: 64

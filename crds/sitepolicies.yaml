@@ -145,8 +145,7 @@ spec:
                       lastWords:
                         description: 'What the hub learns about a failed script. ExitCode: its exit code and the cluster''s message about the
                           pod. Location: also the exception''s type, and its file and line in the approved code. Full: also the messages of exceptions,
-                          warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and earlier run only with Full. Default:
-                          Location; Full if the script''s log is sent, and for a policy that was created with fedjob 0.4.0 or earlier.'
+                          warnings and skipped tasks, which can quote records. Default: Location; Full if the script''s log is sent.'
                         type: string
                         enum:
                         - ExitCode
@@ -162,8 +161,7 @@ spec:
                         - Withhold
                       losslessDeltas:
                         description: 'Whether the client may send and receive models as lossless deltas. Their lengths tell an observer of the
-                          network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier do not run. Default:
-                          Allow.'
+                          network how much each MiB of a model has changed. Default: Allow.'
                         type: string
                         enum:
                         - Allow
@@ -316,8 +314,7 @@ spec:
                       lastWords:
                         description: 'What the hub learns about a failed script. ExitCode: its exit code and the cluster''s message about the
                           pod. Location: also the exception''s type, and its file and line in the approved code. Full: also the messages of exceptions,
-                          warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and earlier run only with Full. Default:
-                          Location; Full if the script''s log is sent, and for a policy that was created with fedjob 0.4.0 or earlier.'
+                          warnings and skipped tasks, which can quote records. Default: Location; Full if the script''s log is sent.'
                         type: string
                         enum:
                         - ExitCode
@@ -333,8 +330,7 @@ spec:
                         - Withhold
                       losslessDeltas:
                         description: 'Whether the client may send and receive models as lossless deltas. Their lengths tell an observer of the
-                          network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier do not run. Default:
-                          Allow.'
+                          network how much each MiB of a model has changed. Default: Allow.'
                         type: string
                         enum:
                         - Allow
@@ -559,9 +555,9 @@ spec:
                 properties:
                   claim:
                     description: 'PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends nothing that it
-                      cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own log there. Default: clients
-                      use pods.stateClaim without these guarantees, or else only their pods'' logs, and the operator creates the claim fj-audit-archive
-                      when it needs one. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                      cannot record. The operator archives its own log there. Default: clients use pods.stateClaim without these guarantees, or
+                      else only their pods'' logs, and the operator creates the claim fj-audit-archive when it needs one. Allowed: a DNS name
+                      of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253

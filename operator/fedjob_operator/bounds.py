@@ -27,7 +27,6 @@ class ServerBounds(Part):
     resource is refused.
     node_labels: patterns of allowed values by label. service_annotations: patterns of allowed keys. In patterns, `*`
     matches any text without "/".
-    unrestricted: fields that allow everything, on a hub upgraded from 0.1 whose administrator has not set them.
     """
 
     max: dict[ResourceName, Quantity] = Field(default_factory=dict, max_length=16)
@@ -41,9 +40,6 @@ class ServerBounds(Part):
     service_annotations: tuple[Pattern, ...] = Field(default=(), strict=False, max_length=64)
     initial_model: InitialModelBounds = Field(default_factory=InitialModelBounds)
     custom_workflow: Literal["Allow", "Deny"] = "Deny"  # its code sees the server's key and every update
-    unrestricted: frozenset[
-        Literal["max", "priorityClassNames", "tolerations", "nodeLabels", "serviceAnnotations", "initialModel.images"]
-    ] = Field(default=frozenset(), strict=False)
 
 
 def server_bounds(text: str) -> ServerBounds:

@@ -98,11 +98,6 @@ def _parser() -> argparse.ArgumentParser:
         default=600.0,
         help="how long a job keeps its pods while it waits for an approval, a suspended site or a queue",
     )
-    add(
-        "--compatibility-version",
-        choices=("0.1", "0.2"),
-        help="earlier version whose defaults and reasons new jobs get",
-    )
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")
     add("--resync-seconds", type=float, default=300.0, help="interval between relists")
@@ -239,7 +234,6 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         tracking=given.tracking,
         jobs_at_once=max(given.jobs_at_once, 0),
         server_idle_seconds=max(given.server_idle_seconds, 0.0),
-        compatibility_version=given.compatibility_version or "",
         submitter_policy=given.submitter_policy,
         workers=given.workers,
         resync_seconds=given.resync_seconds,

@@ -142,7 +142,6 @@ class Settings:
     node_lost_seconds: how long a pod stays on a lost node before it is evicted.
     finish_grace_seconds: how long sites may keep running after a complete job.
     server_idle_seconds: how long a job keeps its pods while it waits for people or a queue at a site.
-    compatibility_version: the earlier version whose defaults and reasons new jobs get, "" for none.
     submitter_policy: name of the admission policy that verifies the submitters of jobs, "" for none.
     containers: what the containers of scripts have, and what they cannot do.
     """
@@ -192,7 +191,6 @@ class Settings:
     node_lost_seconds: int = 30
     finish_grace_seconds: float = 60.0
     server_idle_seconds: float = 600.0
-    compatibility_version: str = ""
     submitter_policy: str = ""
     containers: Containers = field(default_factory=Containers)
 

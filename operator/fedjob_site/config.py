@@ -20,7 +20,6 @@ from fedjob.jobfile import machine_values, resources
 from fedjob.jobfile.errors import JobFileError, Problem
 from fedjob.jobfile.resources import Document
 from fedjob.trust.policy import bases
-from fedjob.trust.policy.limits import sections
 from fedjob_console.settings import SiteConsole
 
 # Engines separate the parts of a mount by commas and colons, and sbatch expands % in a path.
@@ -352,11 +351,10 @@ def _find_cluster_settings(file: SiteFile, policy: PolicySpec) -> Iterator[tuple
         yield ("policy", "peers", "namespaces"), "remove it; messages to other sites travel through the hub"
     if policy.metrics.scrape_from:
         yield ("policy", "metrics", "scrapeFrom"), "set metrics.address, beside engine"
-    for name, limits in sections(policy).items():
-        if limits.pod.queue_names:
-            yield ("policy", name, "pod", "queueNames"), "remove it"
-        if file.engine == "Slurm" and limits.exchange.script_log == "Send":
-            yield ("policy", name, "exchange", "scriptLog"), "remove it, and read logs with `fedjob-site logs`"
+    if policy.limits.pod.queue_names:
+        yield ("policy", "limits", "pod", "queueNames"), "remove it"
+    if file.engine == "Slurm" and policy.limits.exchange.script_log == "Send":
+        yield ("policy", "limits", "exchange", "scriptLog"), "remove it, and read logs with `fedjob-site logs`"
     for at, entry in enumerate(policy.data):
         for field in entry.model_dump(by_alias=True, exclude_defaults=True):
             if field in ("runAsUser", "runAsGroup", "fsGroup", "supplementalGroups"):

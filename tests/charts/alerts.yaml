@@ -156,7 +156,6 @@ tests:
       - {series: 'fedjob_job_condition{namespace="sys", pod="a", job_namespace="t", federated_job="over", type="Failed", status="True", reason="QuorumNotMet"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="over", type="Failed", status="True", reason="QuorumNotMet"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Progressing", status="False", reason="RoundOverdue"}', values: 1x60}
-      - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="j", type="Progressing", status="False", reason="Stalled"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="k", type="ServerReady", status="False", reason="ImagePull"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="unapproved", type="ServerReady", status="False", reason="NoSiteYet"}', values: 1x60}
       - {series: 'fedjob_job_condition{namespace="sys", job_namespace="t", federated_job="unapproved", type="QuorumReached", status="False", reason="WaitingForSites"}', values: 1x60}
@@ -187,7 +186,6 @@ tests:
           - {labels: '{alertname="FedjobJobRefused", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobJobFailed", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobRoundOverdue", severity="warning"}', value: 1}
-          - {labels: '{alertname="FedjobJobStalled", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobServerNotReady", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobServerRestarts", severity="warning"}', value: 1}
           - {labels: '{alertname="FedjobWaitsForSites", severity="warning"}', value: 2}

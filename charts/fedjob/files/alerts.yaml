@@ -128,13 +128,6 @@ groups:
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
           summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} has reported no progress for longer than the round timeout.
-      - alert: FedjobJobStalled  # deprecated: the former name of FedjobRoundOverdue
-        expr: max by (job_namespace, federated_job, type, status, reason) (fedjob_job_condition{type="Progressing", reason="Stalled"}) == 1
-        for: 5m
-        labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
-        annotations:
-          summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} has reported no progress for longer than the round timeout.
-          description: This alert is deprecated. FedjobRoundOverdue fires at the same time.
       - alert: FedjobServerNotReady
         expr: |
           max by (job_namespace, federated_job, reason)

@@ -109,7 +109,6 @@ RESOURCES: Final = (
             Column("Restarts", ".status.server.restarts", "integer", wide=True),
             Column("Degraded", _condition("Degraded"), wide=True),
             Column("Failure", ".status.failure", wide=True),
-            Column("Running", ".status.runningTime", "date", wide=True),  # deprecated
         ),
     ),
     Resource(

@@ -436,7 +436,7 @@ class ObservedSite:
     children: tuple[Child, ...] = ()
     certificate: Certificate | None = None
     last_error: str = ""  # the API server's message if it rejected a write of the last reconcile
-    kept_approval: str | None = None  # see `deprecated.kept_approval`
+    kept_approval: str | None = None  # see `legacy.expand_short_approval`
     decided_by: Raw | None = None  # see `sitejob.policy.decided_by`
     signed_by: Raw | None = None  # see `sitejob.policy.signed_by`
     ledger: Ledger | None = None  # None without budgets, and until it has been read

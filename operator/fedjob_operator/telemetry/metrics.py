@@ -23,7 +23,6 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.workflows import read_rounds
 
 from .. import names
-from ..resources import deprecated
 from ..resources.observed import Certificate, Raw, condition
 from ..resources.trust import PHASES, Authorities
 
@@ -151,16 +150,6 @@ class JobCollector(Collector):
         self._ends = ends
 
     def collect(self) -> Iterator[Metric]:
-        """Yield the series, with their deprecated labels."""
-        for family in self._families():
-            family.samples = [
-                sample._replace(labels=labels)
-                for sample in family.samples
-                for labels in deprecated.series(family.name, sample.labels)
-            ]
-            yield family
-
-    def _families(self) -> Iterator[Metric]:
         """Yield the series. Ten minutes after a job ends, only `fedjob_jobs` counts it; its failure shows for a day."""
         jobs = list(self._store.raws(names.FEDERATED_JOB.name))
         yield self._objects()

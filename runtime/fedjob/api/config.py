@@ -265,18 +265,18 @@ _WITHOUT_LIMITS = {"limits": {"exchange": {"lastWords": "Full"}}}
 def restrictions(workflow: Workflow, privacy: Privacy, policy: PolicySpec | None = None) -> dict[str, Any]:
     """Return the fields of a SiteConfig that restrict what leaves: the stricter of the job's and the policy's."""
     policy = policy or PolicySpec.model_validate(_WITHOUT_LIMITS)
-    limits = [each.exchange for each in (policy.limits, policy.floor) if each is not None]
-    withholds = privacy.withholds_metrics or any(each.metrics == "Withhold" for each in limits)
+    limits = policy.limits.exchange
+    withholds = privacy.withholds_metrics or limits.metrics == "Withhold"
     found: dict[str, Any] = {
         "withhold_words": policy.choose_last_words(privacy) != "Full",
         "withhold_metrics": withholds,
         "job_withholds_metrics": privacy.withholds_metrics,
-        "min_sites": max(each.min_sites for each in limits),
+        "min_sites": limits.min_sites,
         "require_audit": policy.audit.claim is not None,
-        "forbid_deltas": any(each.lossless_deltas == "Forbid" for each in limits),
+        "forbid_deltas": limits.lossless_deltas == "Forbid",
     }
     if has_keys(workflow, privacy):
-        asked = (privacy.peer_encryption, *(each.peer_encryption for each in limits))
+        asked = (privacy.peer_encryption, limits.peer_encryption)
         found["require_encryption"] = "Required" in asked or bool(policy.peers.keys)
         found["peer_keys"] = policy.peers.keys
     return found

@@ -34,8 +34,7 @@ def sending(**further):
     ("policy", "privacy", "stricter"),
     [
         ({**SEND, "floor": {"exchange": {"maxRounds": 9}}}, {}, ""),
-        ({**SEND, "floor": {"exchange": {"scriptLog": "Withhold"}}}, {}, "floor.exchange.scriptLog: Withhold"),
-        ({**SEND, "floor": {"exchange": {"lastWords": "ExitCode"}}}, {}, "floor.exchange.lastWords: ExitCode"),
+        ({**SEND, "floor": {"exchange": {"lastWords": "ExitCode"}}}, {}, "limits.exchange.lastWords: ExitCode"),
         (sending(metrics="Withhold"), {}, "limits.exchange.metrics: Withhold"),
         (SEND, {"metrics": "Withhold"}, "spec.privacy.metrics: Withhold"),
         (SEND, {"secureAggregation": "Masks"}, "spec.privacy.secureAggregation"),
@@ -52,7 +51,9 @@ def test_a_stricter_setting_wins_and_is_named(policy, privacy, stricter):
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("policy", [{}, sending(lastWords="ExitCode")])
+@pytest.mark.parametrize(
+    "policy", [{}, sending(lastWords="ExitCode"), {**SEND, "floor": {"exchange": {"scriptLog": "Withhold"}}}]
+)
 def test_nothing_is_captured_where_the_log_is_withheld(policy):
     assert client_of(policy, ["python", "train.py"]) == (wrapper.launch(["python", "train.py"]), {}, [])
 

@@ -108,7 +108,7 @@ def planned(job: Any = JOB, policy: Any = POLICY, *charges: Charge, **seen: Any)
 def test_a_policy_can_require_masks_whose_default_quorum_counts_for_min_sites(section: str) -> None:
     policy = {**STATE, section: {"exchange": {"secureAggregation": "Required", "minSites": 4}}}
     assert decided(policy, privacy=MASKS).verdict.status == "True"
-    assert f"expected Masks ({section}.exchange.secureAggregation)" in decided(policy).verdict.message
+    assert "expected Masks (limits.exchange.secureAggregation)" in decided(policy).verdict.message
     assert "minSites" in decided(policy, privacy={**MASKS, "colludingSites": 0}).verdict.message
 
 

@@ -148,7 +148,7 @@ def test_min_sites_refuses_exactly_the_smaller_aggregates(workflow: Any, sites: 
 def test_required_encryption_and_withheld_metrics_refuse_what_cannot_keep_them(section: str) -> None:
     encrypted, silent = ({section: {"exchange": e}} for e in ({"peerEncryption": "Required"}, {"metrics": "Withhold"}))
     assert refused(encrypted) == {"Cyclic", "CrossSiteEvaluation"}
-    assert against(encrypted, {"type": "Cyclic"}).endswith(f"use PeerCyclic ({section}.exchange.peerEncryption)")
+    assert against(encrypted, {"type": "Cyclic"}).endswith("use PeerCyclic (limits.exchange.peerEncryption)")
     assert refused(silent) == {name for name in TYPES if "CrossSite" in name} | {"Statistics", "Regression"}
     assert against(silent, {"stopWhen": {"metric": "loss", "value": 1}}).startswith("workflow.stopWhen")
 

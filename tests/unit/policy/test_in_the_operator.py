@@ -38,7 +38,7 @@ def test_the_status_of_a_policy_names_its_invalid_expressions() -> None:
         raw["spec"], raw["metadata"]["generation"] = {"rules": [rule]}, raw["metadata"]["generation"] + 1
         raw["status"] = policy_status(raw, [], None, None, NOW)
         assert policy_status(raw, [], None, None, NOW + timedelta(seconds=5)) is None
-        return [(each["type"], each["status"], each["message"]) for each in raw["status"]["conditions"][:-1]]
+        return [(each["type"], each["status"], each["message"]) for each in raw["status"].get("conditions", ())]
 
     why = "spec.rules[0].checks[0].expression: syntax error at line 1, column 3"
     assert changed_to(checking("1 +")) == [("ChecksValid", "False", why)]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...resources import deprecated
 from ..common.conditions import FALSE, TRUE, State
 from . import script, server_bounds, server_jobs, sites
 from .context import Context
@@ -47,8 +46,8 @@ def check_names(context: Context) -> State | None:
 
 def _check_script(context: Context) -> State | None:
     """Check that the sites have a script to run."""
-    if context.settings.compatibility_version == deprecated.V0_1:
-        return None  # 0.1 started every job, and a hub's own runtime image may contain the script
+    if "compatibilityVersion" in context.status:
+        return None  # the job started without this check, and its image may contain the script
     return script.missing(context.spec.trainer, context.settings.runtime_image)
 
 

@@ -23,10 +23,7 @@ from .status import StatusInput, compose
 
 @dataclass(frozen=True)
 class Context:
-    """A job with a valid spec, and what the operator has observed of it.
-
-    settings: the hub's present ones, with the job's compatibility version.
-    """
+    """A job with a valid spec, and what the operator has observed of it."""
 
     seen: Observed
     job: FederatedJob

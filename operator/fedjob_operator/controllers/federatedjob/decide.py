@@ -36,7 +36,7 @@ from datetime import datetime
 from fedjob.api import FederatedJob
 from fedjob.jobfile import JobFileError, validate
 
-from ...resources import deprecated
+from ...resources import legacy
 from ...resources.observed import Observed, Raw
 from ...resources.plan import NOTHING, Plan
 from ...resources.trust import Trust
@@ -60,16 +60,14 @@ def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trus
         return restoring.discard_status(claim)
 
     now = now.replace(microsecond=0)  # the status has whole seconds
-    version = deprecated.compatibility_version(seen.job, settings.compatibility_version)
-    seen = replace(seen, pods=deprecated.with_reasons(seen.pods, version))
+    seen = replace(seen, job=legacy.normalize_job(seen.job))
     try:
-        job = read(seen.job, version)
+        job = read(seen.job)
     except JobFileError as error:
-        return _report_invalid_spec(seen, now, version, error)
+        return _report_invalid_spec(seen, now, error)
 
-    context = Context(seen, job, now, replace(settings, compatibility_version=version), trust)
-    start_when = job.spec.start_when or deprecated.default_start_when(seen.job, settings.compatibility_version)
-    memory = replace(_recall_state(context), awaits_all_sites=start_when == "AllDecided")
+    context = Context(seen, job, now, settings, trust)
+    memory = _recall_state(context)
     if problem := adoption.check(context, memory):
         return restoring.wait(context, memory, problem)
     if volume := adoption.find_requested(context, memory):
@@ -112,24 +110,21 @@ def _plan_unfinished_job(context: Context, memory: PersistedState, model_step: I
     return running.plan(context, memory, accepted)
 
 
-def read(raw: Raw, compatibility_version: str = "") -> FederatedJob:
-    """Return the job in a resource from the API server. Raises JobFileError.
-
-    compatibility_version: the earlier version whose defaults the job keeps, "" for none.
-    """
+def read(raw: Raw) -> FederatedJob:
+    """Return the job in a resource from the API server. Raises JobFileError."""
     name = raw["metadata"]["name"]
     document = {
         "apiVersion": raw.get("apiVersion"),
         "kind": raw.get("kind"),
-        "spec": deprecated.with_defaults(raw["spec"], compatibility_version),
+        "spec": raw["spec"],
         "metadata": {"name": name, "namespace": raw["metadata"]["namespace"]},
     }
     return validate(document, name)
 
 
-def _report_invalid_spec(seen: Observed, now: datetime, compatibility_version: str, error: JobFileError) -> Plan:
+def _report_invalid_spec(seen: Observed, now: datetime, error: JobFileError) -> Plan:
     """Return the plan for a job whose spec is invalid, which changes none of its objects."""
-    memory = remember(seen.job, None, compatibility_version)
+    memory = remember(seen.job, None)
     if continuation.is_requested(seen.job, memory):
         return compose(StatusInput(seen, memory, continuation.refusal(str(error)), now))
     if memory.verdict is not None:
@@ -139,5 +134,5 @@ def _report_invalid_spec(seen: Observed, now: datetime, compatibility_version: s
 
 def _recall_state(context: Context) -> PersistedState:
     """Read the job's state from its status, and note whether its sites were changed while it was stopped."""
-    memory = remember(context.seen.job, context.spec, context.settings.compatibility_version)
+    memory = remember(context.seen.job, context.spec)
     return continuation.noted(memory, context.spec, context.known_sites, context.settings.server_image)

@@ -8,7 +8,6 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Final
 
-from ...resources import deprecated
 from ...resources.observed import moment
 from ..common.conditions import FALSE, TRUE, State
 from .context import Context
@@ -86,7 +85,6 @@ def _describe_missing_report(context: Context) -> State:
 
 
 def _describe_overdue_round(context: Context) -> State:
-    reason = deprecated.reason("RoundOverdue", context.settings.compatibility_version)
     rounds = f"{context.completed_rounds} of {context.spec.workflow.rounds} rounds"
     seconds = round(context.round_seconds)
-    return State(FALSE, reason, f"{rounds} complete, the next is overdue; a round may take {seconds} s")
+    return State(FALSE, "RoundOverdue", f"{rounds} complete, the next is overdue; a round may take {seconds} s")

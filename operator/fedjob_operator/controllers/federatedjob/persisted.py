@@ -29,7 +29,7 @@ class PersistedState:
     of the hub changes neither a running job nor an approved assignment.
     storage_class: of the server's volume, which cannot change even if the installation's default does.
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
-    compatibility_version: the earlier version whose defaults the job keeps, "" for none.
+    compatibility_version: "0.1" if the job keeps other defaults, else ""; see `legacy.normalize_job`.
     completed_rounds: the most that were reported before the server's present run.
     continued_after: the last attempt that failed and was continued, or after which the sites changed; 0 for none.
     awaits_all_sites: each attempt waits for every site's decision, by spec.startWhen or its default.
@@ -65,7 +65,7 @@ class PersistedState:
         return _seconds(now, self.started_at) - idle
 
 
-def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") -> PersistedState:
+def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
     """Read the state from a job's status. spec: source of the restart budget, None if it is invalid."""
     status: Raw = job.get("status") or {}
     server: Raw = status.get("server") or {}
@@ -87,10 +87,10 @@ def remember(job: Raw, spec: JobSpec | None, compatibility_version: str = "") ->
         image=runtime_image,
         quorum=_quorum(status, spec) if spec else _read_count(status, "quorum"),
         server_image=_read_text(server, "image") or runtime_image,  # version 0.1 had one image for scripts and servers
-        compatibility_version=compatibility_version,
+        compatibility_version=_read_text(status, "compatibilityVersion"),
         completed_rounds=_read_count(server, "completedRounds"),
         continued_after=_read_count(server, "continuedAfter"),
-        awaits_all_sites=status.get("startWhen") == "AllDecided",
+        awaits_all_sites=_awaits_all_sites(status, spec),
     )
 
 
@@ -120,14 +120,18 @@ def _read_text(fields: Raw, name: str) -> str:
 
 
 def _quorum(status: Raw, spec: JobSpec) -> int:
-    """Return the quorum. A job without spec.workflow.quorum keeps the default that was valid at its start.
-
-    A job that started before the status had this field needs one result.
-    """
+    """Return the quorum. A job without spec.workflow.quorum keeps the default that was valid at its start."""
     if spec.workflow.quorum is not None or spec.privacy.masks or "startTime" not in status:
         return spec.effective_quorum
     asked = spec.workflow.clients_per_round or len(spec.training_sites)
-    return max(len(spec.required_sites), min(int(status.get("quorum") or 1), asked))
+    return max(len(spec.required_sites), min(_read_count(status, "quorum"), asked))
+
+
+def _awaits_all_sites(status: Raw, spec: JobSpec | None) -> bool:
+    """Return whether startWhen is AllDecided. A job that does not set it keeps what it started with."""
+    if spec is not None and spec.start_when is not None:
+        return spec.start_when == "AllDecided"
+    return "startTime" not in status or status.get("startWhen") == "AllDecided"
 
 
 def suspended(memory: PersistedState, now: datetime) -> PersistedState:

@@ -24,7 +24,7 @@ def objections(spec: JobSpec, bounds: ServerBounds, runtime_image: str) -> Itera
     """Yield the violations of a job, each with its field and the value of the hub's chart to change."""
     yield from _amounts(spec, bounds)
     yield from _placement(spec, bounds)
-    for key in () if "serviceAnnotations" in bounds.unrestricted else spec.server.exposure.annotations:
+    for key in spec.server.exposure.annotations:
         if not any(fits_path(pattern, key) for pattern in bounds.service_annotations):
             yield _unlisted("exposure.annotations", key, bounds.service_annotations, "serviceAnnotations")
     yield from _first_model(spec, bounds, runtime_image)
@@ -36,7 +36,7 @@ def _amounts(spec: JobSpec, bounds: ServerBounds) -> Iterator[str]:
     asked = spec.server.resources
     for kind, amounts in (("limits", asked.limits), ("requests", asked.requests)):
         for name, amount in amounts.items():
-            most = bounds.max.get(name, None if name in _PLAIN or "max" in bounds.unrestricted else "0")
+            most = bounds.max.get(name, None if name in _PLAIN else "0")
             if most is not None and number(amount) > number(most):
                 yield _too_much(f"resources.{kind}[{name}]", amount, most, f"max[{name}]")
     size, most = spec.server.storage.size, bounds.max_storage
@@ -47,15 +47,15 @@ def _amounts(spec: JobSpec, bounds: ServerBounds) -> Iterator[str]:
 
 
 def _placement(spec: JobSpec, bounds: ServerBounds) -> Iterator[str]:
-    asked, free = spec.server.scheduling, bounds.unrestricted
-    if "priorityClassNames" not in free and asked.priority_class_name not in (None, *bounds.priority_class_names):
+    asked = spec.server.scheduling
+    if asked.priority_class_name not in (None, *bounds.priority_class_names):
         listed = bounds.priority_class_names
         yield _unlisted("scheduling.priorityClassName", str(asked.priority_class_name), listed, "priorityClassNames")
-    for toleration in () if "tolerations" in free else asked.tolerations:
+    for toleration in asked.tolerations:
         if not any(covers(entry, toleration) for entry in bounds.tolerations):
             allowed = map(taint, bounds.tolerations)
             yield _unlisted("scheduling.tolerations", taint(toleration), allowed, "tolerations")
-    for label, value in () if "nodeLabels" in free else asked.node_selector.items():
+    for label, value in asked.node_selector.items():
         patterns = bounds.node_labels.get(label, ())
         if not any(fits_path(pattern, value) for pattern in patterns):
             yield _unlisted(f"scheduling.nodeSelector[{label}]", value, patterns, f"nodeLabels[{label}]")
@@ -70,7 +70,7 @@ def _first_model(spec: JobSpec, bounds: ServerBounds, runtime_image: str) -> Ite
     if spec.privacy.differential is not None:
         remedy = "privacy.differential needs this field, so ask the hub's administrator"
     images = bounds.initial_model.images
-    image = None if "initialModel.images" in bounds.unrestricted else trainer.image
+    image = trainer.image
     if image not in (None, runtime_image) and not any(image_fits(entry, image) for entry in images):
         yield (
             f"{field}: image {trainer.image} is not in server.allowed.initialModel.images of the hub's chart; {remedy}"

@@ -293,7 +293,7 @@ def _hindrance(facts: StatusInput) -> str:
         return facts.certified.reason
     if server is not None and server.status == FALSE and server.reason not in _QUIET:
         return server.reason
-    if progressing.reason in _HINDRANCES | {"RoundOverdue", "Stalled", "NotReported"}:
+    if progressing.reason in _HINDRANCES | {"RoundOverdue", "NotReported"}:
         return progressing.reason
     obstacle = obstacles.of_the_quorum(facts.memory.quorum, facts.views)
     waits_for_other_jobs = facts.turn is not None and facts.memory.waiting_since is not None

@@ -12,7 +12,6 @@ from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.errors import IdentityError
 from fedjob.jobfile.errors import dotted
 from fedjob.jobfile.schema import as_written
-from fedjob.trust.policy import last_words
 from fedjob.trust.policy.approval import with_denial_reason
 from fedjob.trust.policy.decision import Decision, decide
 from fedjob.trust.policy.verdict import Verdict
@@ -36,12 +35,11 @@ def read_spec(seen: ObservedSite) -> SiteJobSpec:
     return SiteJobSpec.model_validate(seen.site_job["spec"], by_name=False)
 
 
-def read_policy(seen: ObservedSite, compatibility_version: str) -> PolicySpec | None:
+def read_policy(seen: ObservedSite) -> PolicySpec | None:
     """Return the site's policy, None if it has none. Raises ValidationError."""
     if seen.policy is None:
         return None
-    policy = PolicySpec.model_validate(seen.policy["spec"], by_name=False)
-    return last_words.apply_default(policy, last_words.find_default(seen.policy, compatibility_version))
+    return PolicySpec.model_validate(seen.policy["spec"], by_name=False)
 
 
 def explain_unreadable(error: ValidationError) -> State:

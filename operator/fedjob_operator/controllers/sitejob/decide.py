@@ -34,7 +34,7 @@ from fedjob.trust.policy.decision import Decision
 from fedjob.trust.policy.rules import seconds_to_expiry
 
 from ... import names
-from ...resources import deprecated, diagnosis
+from ...resources import diagnosis, legacy
 from ...resources.observed import ObservedSite
 from ...resources.plan import NOTHING, Plan
 from ...resources.trust import Trust
@@ -42,7 +42,6 @@ from ...settings import Settings
 from ..common.conditions import TRUE, State
 from ..common.manifests.meta import Owner
 from . import acceptance, client_certificate, last_words, phases, progress, script_run, studies
-from .approval import assignment_digest
 from .context import Context
 from .manifests import outputs, state
 from .manifests.client import ClientContext
@@ -61,13 +60,13 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
         return NOTHING
     try:
         spec = acceptance.read_spec(seen)
-        policy = acceptance.read_policy(seen, settings.compatibility_version)
+        policy = acceptance.read_policy(seen)
     except ValidationError as error:
         return phases.plan_unreadable(seen, acceptance.explain_unreadable(error), now)
     if refusal := acceptance.check_inputs(seen, spec, policy):
         return phases.plan_unaccepted(seen, refusal, now)
 
-    seen = _adapt_to_earlier_releases(seen, spec, settings)
+    seen = replace(seen, kept_approval=legacy.expand_short_approval(seen.site_job, spec))
     decision = acceptance.ask_policy(seen, spec, policy, now)
     decision = acceptance.check_containers(decision, spec, settings.containers)
     if decision.quote is not None and seen.ledger is None:
@@ -102,15 +101,6 @@ def _plan_accepted_assignment(context: Context, decision: Decision) -> Plan:
     if decision.quote is not None and not decision.quote.paid:
         return phases.plan_unpaid(context, certificate, decision.quote)
     return phases.plan_running(context, certificate)
-
-
-def _adapt_to_earlier_releases(seen: ObservedSite, spec: SiteJobSpec, settings: Settings) -> ObservedSite:
-    """Return the snapshot with the reasons of the compatibility version, and with an approval that 0.1 accepted."""
-    return replace(
-        seen,
-        pods=deprecated.with_reasons(seen.pods, settings.compatibility_version),
-        kept_approval=deprecated.kept_approval(seen.site_job, spec, assignment_digest),
-    )
 
 
 def _describe_client(

@@ -11,7 +11,6 @@ from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.trust.approvals.register import StudyApproval
 from fedjob.trust.policy.budgets import rounded_up
 from fedjob.trust.policy.decision import Decision, decide
-from fedjob.trust.policy.limits import sections
 
 from ... import names
 from ...resources.observed import Raw
@@ -36,7 +35,7 @@ def pruned(raw: Raw, policy: PolicySpec) -> State | None:
     kept = {
         "bases": policy.bases is not None,
         "budgets": bool(policy.budgets),
-        "secureAggregation": any(each.exchange.secure_aggregation == "Required" for each in sections(policy).values()),
+        "secureAggregation": policy.limits.exchange.secure_aggregation == "Required",
     }
     if not (
         lost := [name for name in annotations.get(names.REQUIRES_ANNOTATION, "").split() if kept.get(name) is False]

@@ -24,8 +24,7 @@ def have_changed(job: BatchJob, spec: SiteJobSpec, policy: PolicySpec, charged: 
     """Return whether a Job was started under other restrictions."""
     if job.restrictions:
         return job.restrictions != digest(spec, policy, charged)
-    # An earlier release knew only lastWords, and an upgrade alone must stop no client.
-    return bool(_in_force(spec, policy, charged).keys() - {"withhold_words"})
+    return bool(_in_force(spec, policy, charged))  # a Job without the digest keeps none
 
 
 def _in_force(spec: SiteJobSpec, policy: PolicySpec, charged: Charged | None) -> dict[str, Any]:

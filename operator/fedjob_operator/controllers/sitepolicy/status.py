@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from fedjob.trust.policy import last_words
-
 from ...resources.ledger import Ledger
 from ...resources.observed import Raw, SiteJob
 from ...resources.plan import Manifest
@@ -44,8 +42,6 @@ def policy_status(
     elif key.fingerprint:
         states[_KEY_READY] = State(TRUE, "KeptBySite") if remote else State(TRUE, "KeptByHub", _AT_THE_HUB)
     states |= checks_valid(raw) | settings_effective(raw) | ledger_ready(raw, ledger)
-    default = last_words.find_default(raw, settings.compatibility_version if settings else "")
-    states[last_words.CONDITION] = State(TRUE, default)
     optional = {
         "siteKey": key.fingerprint,
         "nextSiteKey": key.next_fingerprint,

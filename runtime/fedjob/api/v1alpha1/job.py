@@ -659,8 +659,7 @@ class FailurePolicy(Part):
         default=7200,
         ge=1,
         le=MAX_ROUND_SECONDS,
-        description="Seconds that a client waits for a lost server. On a hub with the compatibility version 0.1, the "
-        "default is 600.",
+        description="Seconds that a client waits for a lost server.",
     )
     rules: tuple[FailureRule, ...] = Field(
         default=(),
@@ -696,7 +695,7 @@ class JobSpec(Part):
         exclude_if=lambda value: value is None,
         description="When the job gets its pods. AllDecided: once every site has accepted, refused or denied it. "
         "Quorum: once enough sites for a round have accepted it, so the result may lack the others. "
-        "Default: AllDecided; Quorum at a hub with an earlier compatibilityVersion.",
+        "Default: AllDecided.",
     )
     start_deadline_seconds: int = Field(
         default=1800,

@@ -1,9 +1,10 @@
 """SitePolicy: the jobs that a site's administrator allows on the site's data. Without one, nothing runs."""
 
 from collections.abc import Iterator
-from typing import Annotated, Literal, get_args
+from typing import Annotated, Any, Literal
 
 from pydantic import Field
+from typing_extensions import override
 
 from fedjob.api.v1alpha1.budget import MOST_BUDGETS, BudgetStatus, PrivacyBudget
 from fedjob.api.v1alpha1.fields import (
@@ -35,6 +36,7 @@ from fedjob.api.v1alpha1.fields import (
     Word,
     repeated,
 )
+from fedjob.api.v1alpha1.floor import merge_floor
 from fedjob.api.v1alpha1.job import OTHER_THAN_OWN, Toleration
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import is_own
@@ -45,7 +47,7 @@ from fedjob.api.v1alpha1.workflows.custom import FreeForm
 
 POLICY_NAME = "default"
 MOST_ANNOUNCED = 2048
-LastWords = Literal["ExitCode", "Location", "Full"]  # the strictest first
+LastWords = Literal["ExitCode", "Location", "Full"]
 NodeLabelValues = Annotated[tuple[LabelValue, ...], Field(strict=False, min_length=1, max_length=32)]
 BasePattern = Annotated[
     str, Field(max_length=64, pattern=r"^([0-9a-f]{64}|\*)$", title='64 hexadecimal digits, or "*"')
@@ -102,9 +104,8 @@ class ExchangeLimits(Part):
         default=None,
         description="What the hub learns about a failed script. ExitCode: its exit code and the cluster's message "
         "about the pod. Location: also the exception's type, and its file and line in the approved code. Full: also "
-        "the messages of exceptions, warnings and skipped tasks, which can quote records. Images of fedjob 0.2.0 and "
-        "earlier run only with Full. Default: Location; Full if the script's log is sent, and for a policy that was "
-        "created with fedjob 0.4.0 or earlier.",
+        "the messages of exceptions, warnings and skipped tasks, which can quote records. Default: Location; Full if "
+        "the script's log is sent.",
     )
     script_log: Literal["Withhold", "Send"] | None = Field(
         default=None,
@@ -115,8 +116,7 @@ class ExchangeLimits(Part):
     lossless_deltas: Literal["Allow", "Forbid"] | None = Field(
         default=None,
         description="Whether the client may send and receive models as lossless deltas. Their lengths tell an observer "
-        "of the network how much each MiB of a model has changed. With Forbid, images of fedjob 0.3.0 and earlier "
-        "do not run. Default: Allow.",
+        "of the network how much each MiB of a model has changed. Default: Allow.",
     )
     min_count: int | None = Field(
         default=None,
@@ -275,7 +275,7 @@ class SiteAudit(Part):
     claim: DnsName | None = Field(
         default=None,
         description="PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends "
-        "nothing that it cannot record, and images of fedjob 0.2.0 and earlier do not run. The operator archives its own "
+        "nothing that it cannot record. The operator archives its own "
         "log there. Default: clients use pods.stateClaim without these guarantees, or else only their pods' logs, and "
         "the operator creates the claim fj-audit-archive when it needs one.",
     )
@@ -703,6 +703,15 @@ class PolicySpec(Part):
         description="Rules in order of evaluation, each name once. Default: none, so that nothing runs.",
     )
 
+    @override
+    def model_post_init(self, context: Any, /) -> None:
+        """Merge `floor` into `limits`, so that no reader of a policy can overlook it."""
+        if self.floor is None:
+            return
+        vars(self).update(limits=merge_floor(self.limits, self.floor), floor=None)  # the model is frozen
+        self.model_fields_set.add("limits")
+        self.model_fields_set.discard("floor")
+
     def _broken_rules(self) -> Iterator[Broken]:
         yield from repeated([volume.name for volume in self.data], ("data",), "volume")
         yield from repeated([rule.name for rule in self.rules], ("rules",), "rule")
@@ -724,19 +733,18 @@ class PolicySpec(Part):
 
     def choose_last_words(self, privacy: Privacy) -> LastWords:
         """Return the value of limits.exchange.lastWords that holds for a job."""
-        limits = [each.exchange for each in (self.limits, self.floor) if each is not None]
-        withholds_metrics = privacy.withholds_metrics or any(each.metrics == "Withhold" for each in limits)
+        limits = self.limits.exchange
+        withholds_metrics = privacy.withholds_metrics or limits.metrics == "Withhold"
         if withholds_metrics and privacy.differential is not None:
             return "ExitCode"  # errors are outside epsilon, like metrics
-        if given := [each.last_words for each in limits if each.last_words is not None]:
-            return min(given, key=get_args(LastWords).index)
-        asks_for_log = {each.script_log for each in limits} - {None} == {"Send"}
+        if limits.last_words is not None:
+            return limits.last_words
         is_protected = withholds_metrics or privacy.masks or privacy.differential is not None
-        return "Full" if asks_for_log and not is_protected else "Location"
+        return "Full" if limits.script_log == "Send" and not is_protected else "Location"
 
     def _broken_state_rules(self) -> Iterator[Broken]:
         field, claim = ("pods", "stateClaim"), self.pods.state_claim
-        required = any(each and each.exchange.secure_aggregation == "Required" for each in (self.limits, self.floor))
+        required = self.limits.exchange.secure_aggregation == "Required"
         if claim is None and required:
             yield Broken(field, None, "a claim with secureAggregation: Required; clients record there what they open")
         elif claim is None and self.budgets:

@@ -356,10 +356,6 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The server has not reported a completed round for longer than a round may take.",
                 "See the server's log and status.sites.",
             ),
-            "Stalled": Reason(
-                "Deprecated: RoundOverdue, on a hub with the compatibility version 0.1.",
-                "See the server's log and status.sites.",
-            ),
             "NotReported": Reason(
                 "The server is ready but has not reported to the hub. It may be running rounds nevertheless.",
                 "See the server's log, the hub's Service and NetworkPolicies, and --hub-url. `fedjob logs JOB` "
@@ -824,13 +820,6 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "The latest message has failed. It is retried while its jobs wait.",
                 "Correct what the message names, and list the waiting jobs with `fedjob approvals`.",
             ),
-        },
-    ),
-    "LastWordsDefault": Condition(
-        "Always true. Its reason is the value of limits.exchange.lastWords if the policy sets none.",
-        {
-            "Location": Reason("The messages of errors stay at the site."),
-            "Full": Reason("The policy predates the default Location, so the messages of errors reach the hub."),
         },
     ),
     "SettingsEffective": Condition(

@@ -138,7 +138,11 @@ class SiteJobSpec(Part):
     )
     server: AssignedServer = Field(description="The job's server.")
     authorities: str | None = Field(
-        default=None, max_length=65_536, title="text", description="Deprecated: has no effect."
+        default=None,
+        exclude=True,  # stored assignments have it, but no digest or signature covers it
+        max_length=65_536,
+        title="text",
+        description="Deprecated: has no effect.",
     )
     study: Study | None = Field(default=None, description="What the job is for, in its author's words.")
     workflow: AnyWorkflow = Field(description="Algorithm of the job.")
@@ -248,7 +252,7 @@ class SiteJobStatus(Status):
     )
     approved_digest: Sha256Hex | None = Field(
         default=None,
-        description="Digest of the assignment that fedjob 0.1 accepted with an approval of 16 digits. That approval "
+        description="Digest of the assignment that was accepted with an approval of 16 digits. That approval "
         "applies to no other assignment.",
     )
     decided_by: DecidingRule | None = Field(

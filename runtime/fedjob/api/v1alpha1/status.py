@@ -354,7 +354,8 @@ class JobStatus(Status):
         "that it started with.",
     )
     compatibility_version: Literal["0.1"] | None = Field(
-        default=None, description="Earlier version of fedjob whose defaults and reasons the job keeps."
+        default=None,
+        description="Set if the job started with other defaults, which it keeps: a serverLostSeconds of 600, and its quorum.",
     )
     start_when: Literal["AllDecided"] | None = Field(
         default=None,

@@ -21,7 +21,6 @@ from pydantic.alias_generators import to_camel
 
 from ...api.v1alpha1.names import CHILD_PREFIX, DENIAL_REASON_ANNOTATION, GROUP
 from ...base.text.formatting import version_text
-from ..policy import last_words
 from .changes import measure_likeness
 from .register import Withdrawal
 from .state import ACCEPTED, NEEDS_APPROVAL, read_decision
@@ -136,7 +135,7 @@ def decode(record: Record, config_map: Raw) -> tuple[StoredJob, StoredPolicy]:
         packed = base64.b64decode(config_map["binaryData"][DATA_KEY])
         document = json.loads(zlib.decompressobj(wbits=31).decompress(packed, _MOST_JSON_BYTES))
         job = StoredJob(document["siteJob"])
-        policy = read_policy(document["policy"]) if document["policy"] else StoredPolicy()
+        policy = _read_recorded_policy(document["policy"]) if document["policy"] else StoredPolicy()
     except (KeyError, TypeError, ValueError, zlib.error):
         raise UnreadableError(f"the record {record.name} is damaged") from None
     if job.digest != record.digest:
@@ -188,9 +187,18 @@ def _choose_name(digest: str, identity: str, stored: Iterable[str]) -> str:
 def _reduce_policy(raw: Raw) -> dict[str, Any]:
     """Return what decides on a job and on what leaves. pods.env may hold a proxy's password."""
     pods = {name: value for name, value in (raw["spec"].get("pods") or {}).items() if name != "env"}
-    default = {"type": last_words.CONDITION, "reason": last_words.find_default(raw)}
     metadata = {"generation": raw["metadata"]["generation"]}
-    return {"metadata": metadata, "spec": {**raw["spec"], "pods": pods}, "status": {"conditions": [default]}}
+    return {"metadata": metadata, "spec": {**raw["spec"], "pods": pods}}
+
+
+def _read_recorded_policy(raw: Raw) -> StoredPolicy:
+    """Return the policy of a record as it applied then. Some records note that lastWords defaulted to Full."""
+    conditions = (raw.get("status") or {}).get("conditions") or ()
+    if {"type": "LastWordsDefault", "reason": "Full"} not in conditions:
+        return read_policy(raw)
+    limits = raw["spec"].get("limits") or {}
+    exchange = {"lastWords": "Full", **(limits.get("exchange") or {})}
+    return read_policy({**raw, "spec": {**raw["spec"], "limits": {**limits, "exchange": exchange}}})
 
 
 def _contains(texts: Iterable[str | None], search: str) -> bool:

@@ -170,7 +170,7 @@ def reduce(spec: SiteJobSpec) -> SiteJobSpec:
     """Return an assignment with the SHA-256 of each file in place of its text, and without its token and decision."""
     files = {name: hashlib.sha256(text.encode()).hexdigest() for name, text in spec.trainer.files.items()}
     trainer = spec.trainer.model_copy(update={"files": files})
-    return spec.model_copy(update={"trainer": trainer, "token": None, "approval": None, "authorities": None})
+    return spec.model_copy(update={"trainer": trainer, "token": None, "approval": None})
 
 
 def mark(job: StoredJob) -> str:

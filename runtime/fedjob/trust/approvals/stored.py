@@ -25,7 +25,6 @@ from ...api.v1alpha1.site_job import Approval
 from ...base.text.sanitize import one_line
 from ...jobfile.errors import dotted
 from ...jobfile.schema import as_written
-from ..policy import last_words
 from ..policy.approval import assignment_digest
 
 Raw = Mapping[str, Any]
@@ -152,7 +151,7 @@ class StoredPolicy:
 def read_policy(raw: Raw) -> StoredPolicy:
     """Return a SitePolicy, with its status only if that is about the present spec."""
     try:
-        spec = last_words.apply_default(_read_spec(PolicySpec, raw), last_words.find_default(raw))
+        spec = _read_spec(PolicySpec, raw)
     except UnreadableError as e:
         return StoredPolicy(why_unknown=str(e))
     status = raw.get("status") or {}

@@ -6,7 +6,7 @@ from fedjob.api import Toleration
 from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import AllowedImage
 
-# The chart's default image of scripts, up to 0.2.0 and since. An entry for the former allows the latter.
+# Stored policies name the chart's default image of scripts without the registry that a clone's chart gives it.
 _RENAMED_DEFAULT = ("fedjob-runtime", "localhost/fedjob-runtime")
 
 

@@ -23,7 +23,6 @@ _DIGITS = 64  # a whole SHA-256: a job's author could search for two assignments
 # added later.
 _UNJUDGED: dict[str, Any] = {
     "approval": True,
-    "authorities": True,  # has no effect
     "deliver_model": True,  # as submitter
     "submitter": True,  # changes nothing that runs, and comes and goes with the versions of hub and site
     "suspend": True,

@@ -12,7 +12,6 @@ from fedjob.api.v1alpha1.privacy import has_keys
 from fedjob.trust.policy import script_log
 from fedjob.trust.policy.budgets import budget_of, shown
 from fedjob.trust.policy.decision import Decision
-from fedjob.trust.policy.limits import sections
 from fedjob.trust.policy.rules import Match
 from fedjob.trust.policy.verdict import Objection
 
@@ -85,9 +84,8 @@ def _of_the_log(subject: str, stricter: list[str]) -> Finding:
 
 
 def _set_limits(policy: PolicySpec) -> Iterator[tuple[str, str]]:
-    for name, limits in sections(policy).items():
-        for group, fields in limits.model_dump(mode="json", by_alias=True, exclude_defaults=True).items():
-            yield from ((f"{name}.{group}.{field}", json.dumps(value).strip('"')) for field, value in fields.items())
+    for group, fields in policy.limits.model_dump(mode="json", by_alias=True, exclude_defaults=True).items():
+        yield from ((f"limits.{group}.{field}", json.dumps(value).strip('"')) for field, value in fields.items())
     if policy.peers.keys:
         yield "peers.keys", ", ".join(dict.fromkeys(key.site for key in policy.peers.keys))
 

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator
 from fedjob.api import JobSpec, PolicySpec
 from fedjob.api.globs import fits_path
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, AllowedImage, Rule
-from fedjob.trust.policy.limits import sections
 from fedjob.trust.policy.publication import list_unpublished
 
 _MOST_IMAGE_PAIRS = 16  # of two rules, for which wildcards are compared; the operator does this for every pair of rules
@@ -46,14 +45,13 @@ def unmasked_initial_model(policy: PolicySpec, job: JobSpec) -> str:
     """
     if not job.privacy.masks or job.model.initial is not None or not job.workflow.traits.starts_from_model:
         return ""
-    for name, limits in sections(policy).items():
-        if limits.exchange.secure_aggregation == "Required":
-            return (
-                f"{name}.exchange.secureAggregation: the job has no spec.model.initial, so the initial model that a "
-                "script offers in fedjob.init leaves unmasked; make sure that it is not fitted to the site's data, or "
-                "set spec.model.initial"
-            )
-    return ""
+    if policy.limits.exchange.secure_aggregation != "Required":
+        return ""
+    return (
+        "limits.exchange.secureAggregation: the job has no spec.model.initial, so the initial model that a "
+        "script offers in fedjob.init leaves unmasked; make sure that it is not fitted to the site's data, or "
+        "set spec.model.initial"
+    )
 
 
 def _why_bypassed(policy: PolicySpec, at: int) -> str:

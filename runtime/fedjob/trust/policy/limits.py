@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
-from typing import Any
-
-from pydantic.alias_generators import to_camel
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.quantity import number
-from fedjob.api.v1alpha1.policy import ExchangeLimits, Limits
+from fedjob.api.v1alpha1.policy import ExchangeLimits
 from fedjob.api.v1alpha1.privacy import has_keys, needs_metrics
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.workflows import traits_of
@@ -27,11 +24,11 @@ from fedjob.trust.policy.verdict import Objection, by_limit, unlisted
 def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
     """Yield the violations of an assignment, each with the field of the policy's spec."""
     pods, trainer, asked = policy.pods, assignment.trainer, assignment.scheduling
-    for name, limits in sections(policy).items():
-        yield from _amounts(limits.pod.max_per_job, trainer, name)
-        yield from _exchange(limits.exchange, assignment, name)
-        yield from _privacy(limits.exchange, assignment, name)
-    yield from _check_threshold(policy, assignment)
+    pod = policy.limits.pod
+    yield from _amounts(pod.max_per_job, trainer)
+    yield from _exchange(policy.limits.exchange, assignment)
+    yield from _privacy(policy.limits.exchange, assignment)
+    yield from _check_threshold(policy.limits.exchange, assignment)
     yield from _unpinned(policy, assignment)
     if assignment.privacy.differential is not None and pods.state_claim is None:
         yield Objection(
@@ -42,88 +39,62 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
         yield from _holding(policy, assignment.workflow.options)
     own = [pods.runtime_class_name] if pods.runtime_class_name else []
     yield from unlisted("scheduling.runtimeClassName:", asked.runtime_class_name, "pods.runtimeClassName", own)
-    for field, listed in _lists(policy, "priority_class_names"):
-        yield from unlisted("scheduling.priorityClassName:", asked.priority_class_name, field, listed)
-    for field, listed in _lists(policy, "queue_names"):
-        yield from unlisted("scheduling.queueName:", asked.queue_name, field, listed)
+    yield from unlisted(
+        "scheduling.priorityClassName:",
+        asked.priority_class_name,
+        "limits.pod.priorityClassNames",
+        pod.priority_class_names,
+    )
+    yield from unlisted("scheduling.queueName:", asked.queue_name, "limits.pod.queueNames", pod.queue_names)
     gpu_types = [gpu.name for gpu in pods.gpu_types]
     yield from unlisted("trainer.gpuType:", trainer.gpu_type, "pods.gpuTypes", gpu_types, public=True)
     if trainer.gpu_type is not None and not accelerators(trainer):
         yield Objection(
             f"trainer.gpuType: {trainer.gpu_type} needs a GPU in trainer.resources.limits, such as nvidia.com/gpu"
         )
-    for field, listed in _lists(policy, "tolerations"):
-        for toleration in asked.tolerations:
-            if not any(covers(entry, toleration) for entry in listed):
-                yield by_limit(field, f"scheduling.tolerations: {taint(toleration)} is not allowed")
+    for toleration in asked.tolerations:
+        if not any(covers(entry, toleration) for entry in pod.tolerations):
+            yield by_limit("limits.pod.tolerations", f"scheduling.tolerations: {taint(toleration)} is not allowed")
 
 
-def sections(policy: PolicySpec) -> dict[str, Limits]:
-    """Return the limits of a policy by the name of their field, with the deprecated one. An assignment must satisfy all of them."""
-    return {"limits": policy.limits} | ({"floor": policy.floor} if policy.floor is not None else {})
-
-
-def _lists(policy: PolicySpec, attribute: str) -> list[tuple[str, tuple[Any, ...]]]:
-    """Return path and entries of each allow list that the policy sets for a scheduling option, or an empty one."""
-    field = f"pod.{to_camel(attribute)}"
-    pods = {name: limits.pod for name, limits in sections(policy).items()}
-    given = [
-        (f"{name}.{field}", getattr(pod, attribute)) for name, pod in pods.items() if attribute in pod.model_fields_set
-    ]
-    return given or [(f"limits.{field}", ())]
-
-
-def _exchange(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
+def _exchange(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[Objection]:
     rounds = assignment.workflow.rounds
     if most.max_rounds is not None and rounds > most.max_rounds:
-        yield by_limit(f"{name}.exchange.maxRounds", f"workflow.rounds: {rounds} exceeds {most.max_rounds}")
+        yield by_limit("limits.exchange.maxRounds", f"workflow.rounds: {rounds} exceeds {most.max_rounds}")
     norm = min((math.hypot(each.clip, each.buffer_clip or 0) for each in assignment.exchange.filters), default=None)
     if most.max_norm is not None and (norm is None or norm > most.max_norm):
         clipped = "not clipped" if norm is None else f"clipped to {norm:g}"
         yield by_limit(
-            f"{name}.exchange.maxNorm", f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g}"
+            "limits.exchange.maxNorm", f"exchange.filters: updates are {clipped}, allowed is {most.max_norm:g}"
         )
 
 
-def _privacy(most: ExchangeLimits, assignment: SiteJobSpec, name: str) -> Iterator[Objection]:
+def _privacy(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[Objection]:
     workflow = assignment.workflow
     fewest, cause = fewest_sites(workflow, len(set(assignment.sites)), assignment.privacy)
     if fewest < most.min_sites and not assignment.evaluate_only:  # no aggregate has anything of such a site
-        yield by_limit(
-            f"{name}.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites"
-        )
+        yield by_limit("limits.exchange.minSites", f"{cause}, expected an aggregate of at least {most.min_sites} sites")
     variants = (traits_of(each).encrypted_variant for each in workflow.discloses_like())
     if most.peer_encryption == "Required" and (instead := next(filter(None, variants), None)):
         why = f"the server of {workflow.type} reads the models that it hands on, use {instead}"
-        yield by_limit(f"{name}.exchange.peerEncryption", f"workflow.type: {why}")
+        yield by_limit("limits.exchange.peerEncryption", f"workflow.type: {why}")
     if most.secure_aggregation == "Required" and not assignment.privacy.masks:
-        yield by_limit(f"{name}.exchange.secureAggregation", "privacy.secureAggregation: None, expected Masks")
+        yield by_limit("limits.exchange.secureAggregation", "privacy.secureAggregation: None, expected Masks")
     why = "evaluators: the job asks only for an evaluation" if assignment.evaluate_only else needs_metrics(workflow)
     if most.metrics == "Withhold" and why:
-        yield by_limit(f"{name}.exchange.metrics", f"{why.removeprefix('spec.')}, but this site sends no metrics")
+        yield by_limit("limits.exchange.metrics", f"{why.removeprefix('spec.')}, but this site sends no metrics")
 
 
-def _check_threshold(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+def _check_threshold(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[Objection]:
     threshold = assignment.workflow.find_threshold()
     if threshold is None:
         return
-    for name, limits in sections(policy).items():
-        least = limits.exchange.min_count
-        if least is not None and threshold.min_count < least:
-            what = f"workflow.options.minCount: {threshold.min_count} is too low, set it to {least} or more"
-            yield by_limit(f"{name}.exchange.minCount", what)
-    if threshold.is_pooled:
-        for name in _find_bans_on_pooling(policy):
-            what = "workflow.options.thresholds: Pooled needs this site's consent, ask its administrator to set Allow"
-            yield by_limit(f"{name}.exchange.pooledThresholds", what)
-
-
-def _find_bans_on_pooling(policy: PolicySpec) -> list[str]:
-    """Return the sections that forbid pooled thresholds. The default counts only if no section has a value."""
-    values = {name: limits.exchange.pooled_thresholds for name, limits in sections(policy).items()}
-    if not any(values.values()):
-        return ["limits"]
-    return [name for name, value in values.items() if value == "Forbid"]
+    if most.min_count is not None and threshold.min_count < most.min_count:
+        what = f"workflow.options.minCount: {threshold.min_count} is too low, set it to {most.min_count} or more"
+        yield by_limit("limits.exchange.minCount", what)
+    if threshold.is_pooled and most.pooled_thresholds != "Allow":
+        what = "workflow.options.thresholds: Pooled needs this site's consent, ask its administrator to set Allow"
+        yield by_limit("limits.exchange.pooledThresholds", what)
 
 
 def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
@@ -143,16 +114,14 @@ def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
         )
 
 
-def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer, field: str) -> Iterator[Objection]:
+def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer) -> Iterator[Objection]:
     for name, most in most_of.items():
         asked = trainer.resources.limits.get(name)
         if asked is None:
             if "/" not in name:
-                yield by_limit(
-                    f"{field}.pod.maxPerJob", f"trainer.resources.limits: {name} is required, at most {most}"
-                )
+                yield by_limit("limits.pod.maxPerJob", f"trainer.resources.limits: {name} is required, at most {most}")
         elif number(asked) * trainer.nodes > number(most):
-            yield by_limit(f"{field}.pod.maxPerJob", f"{name}: {asked} on {trainer.nodes} nodes exceeds {most}")
+            yield by_limit("limits.pod.maxPerJob", f"{name}: {asked} on {trainer.nodes} nodes exceeds {most}")
 
 
 def accelerators(trainer: AssignedTrainer) -> list[str]:

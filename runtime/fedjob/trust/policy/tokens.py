@@ -24,11 +24,10 @@ _CONTEXT: Final = "fedjob assignment 1\n"
 # fields added later.
 _UNSIGNED: Final[dict[str, Any]] = {
     "approval": True,
-    "authorities": True,
     "job": {"uid", "attempt", "earlier_rounds"},
     "restarts": {"forgiven"},
     "server": True,
-    "server_lost_seconds": True,  # its default differs among hubs
+    "server_lost_seconds": True,  # a job that has started keeps its default
     "study": True,  # tokens that have been signed without it must stay valid
     "submitter": True,
     "suspend": True,

@@ -20,7 +20,6 @@ import pytest
 from fedjob.telemetry.records import RoundRecord, read_history
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
-from fedjob_operator.resources.deprecated import NAMESPACE_LABELED
 from harness.kubernetes import scraping
 from harness.kubernetes.helm import Helm, one
 from harness.kubernetes.kube import Kube
@@ -128,9 +127,7 @@ def test_prometheus_receives_every_metric_family(
         with prometheus(folder, way) as watching:
             on_the_dashboard(watching, until, f"{job.namespace}|default")
             taken = {name for name in watching.ask("labels") if name.startswith("exported_")}
-            assert taken <= {"exported_namespace"}, "labels of the target would overwrite those of the process"
-            renamed = watching.ask("query", query='{exported_namespace!=""}')["result"]
-            assert {each["metric"]["__name__"] for each in renamed} <= NAMESPACE_LABELED  # a deprecated alias
+            assert not taken, "labels of the target would overwrite those of the process"
 
 
 def as_pods(server: Any, metrics: int, run: list[Any]) -> list[Any]:

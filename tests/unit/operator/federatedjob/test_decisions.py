@@ -102,18 +102,6 @@ def test_unknown_data_is_no_decision_and_fails_only_a_job_that_has_no_quorum(wor
     assert (state(world, key), world.jobs(SERVER)) == (expected, [])
 
 
-@pytest.mark.parametrize("version", ["0.1", "0.2"])
-def test_a_job_keeps_the_default_of_the_hub_at_its_start(world, version):
-    world.settings = replace(world.settings, compatibility_version=version)
-    queue.submit(world, "earlier", sites=THREE)
-    queue.submit(world, "explicit", sites=THREE, startWhen="AllDecided")
-    world.settle()
-    world.settings = replace(world.settings, compatibility_version="")
-    queue.submit(world, "later", sites=THREE)
-    world.settle()
-    assert queue.running(world) == ["earlier"]
-
-
 def test_a_running_job_goes_on_when_a_site_asks_for_approval(world):
     set_policy(world, "c")
     key = world.submit(sites=THREE)

@@ -22,7 +22,7 @@ from fedjob_operator.controllers.federatedjob.persisted import PersistedState
 from fedjob_operator.controllers.sitejob import last_words
 from fedjob_operator.controllers.sitejob.decide import desired_state
 from fedjob_operator.controllers.sitejob.script_run import Script, SiteStep, step
-from fedjob_operator.resources import deprecated
+from fedjob_operator.resources import legacy
 from fedjob_operator.resources.observed import BatchJob, Certificate, Child, Observed, ObservedSite, Pod
 from fedjob_operator.resources.plan import NOTHING, Delete, Plan
 from fedjob_operator.resources.trust import Trust
@@ -34,7 +34,8 @@ LATER = END + timedelta(hours=1)
 TRAINER = {"image": "fedjob-runtime", "command": ["python", "train.py"]}
 SECOND = Script(attempt=2, run=4, restarts=2, last="words of before")
 FAILED = BatchJob("c4", "uid-c4", 4, "Failed", started_at=END - timedelta(minutes=1), finished_at=END)
-RUNNING = replace(FAILED, finished="", finished_at=None)
+WITHHOLDS_WORDS = names.digest('{"withhold_words": true}', 64)  # the restrictions under a policy without limits
+RUNNING = replace(FAILED, finished="", finished_at=None, restrictions=WITHHOLDS_WORDS)
 MAY_LIVE = State("False", "Restarting", "waiting for pod old to terminate")
 NOT_STARTED = State("False", "NotStarted")
 
@@ -366,7 +367,7 @@ def test_a_short_approval_of_a_finished_script_is_bound_to_the_full_digest() -> 
     written_by_0_1 = {**told(Accepted=("True", "Accepted"), Finished=("True", "Succeeded")), "observedGeneration": 3}
     raw = site_job(written_by_0_1)
     spec = SiteJobSpec.model_validate(raw["spec"])
-    raw["spec"]["approval"] = {"decision": "Approved", "digest": deprecated._short_digest(raw["spec"], spec)}
+    raw["spec"]["approval"] = {"decision": "Approved", "digest": legacy._short_digest(raw["spec"], spec)}
 
     plan = look(raw, policy=manual)
     assert conditions(plan)["Accepted"][0] == "True"

@@ -96,18 +96,11 @@ def test_the_log_of_an_injected_container_is_not_told():
     assert tell("", "Full", status=status) == "container vault ended with exit code 2"
 
 
-@pytest.mark.parametrize(
-    ("status", "spec", "level"),
-    [
-        ({}, {}, "Location"),
-        ({}, {"floor": {"exchange": {"lastWords": "Full"}}}, "Full"),
-        ({"activeJobs": 0}, {}, "Full"),
-        ({"activeJobs": 0}, {"floor": {"exchange": {"lastWords": "Location"}}}, "Location"),
-    ],
-)
-def test_a_policy_keeps_the_default_that_it_began_with(status, spec, level):
-    raw = {"spec": spec, "status": status}
-    for generation in (1, 2, 3):
-        raw["metadata"] = {"generation": generation}
-        assert read_policy(raw).spec.choose_last_words(Privacy()) == level
-        raw["status"] = policy_status(raw, [], None, None, moment("2030-01-01T00:00:00Z"))
+KEPT_FULL = {"type": "LastWordsDefault", "status": "True", "reason": "Full"}
+
+
+@pytest.mark.parametrize("status", [{}, {"activeJobs": 0}, {"conditions": [KEPT_FULL]}])
+def test_a_policy_that_never_chose_has_location_whatever_its_status(status):
+    raw = {"metadata": {"generation": 1}, "spec": {}, "status": status}
+    assert read_policy(raw).spec.choose_last_words(Privacy()) == "Location"
+    assert "conditions" not in policy_status(raw, [], None, None, moment("2030-01-01T00:00:00Z"))

@@ -33,11 +33,12 @@ def limit(**exchange):
         (limit(scriptLog="Send"), {}, True),
         (pins("b1"), pins("b2"), True),
         (pins("b1"), pins("c2", "b1"), False),
-        (None, limit(lastWords="ExitCode"), False),
+        (None, limit(lastWords="Full"), False),
+        (None, {}, True),
         (None, limit(metrics="Withhold"), True),
     ],
 )
 def test_a_client_restarts_if_what_it_must_keep_has_changed(before, after, restarts):
-    """before: None for a client of an earlier release."""
+    """before: None for a Job without the digest."""
     started = "" if before is None else digest(SPEC, PolicySpec.model_validate(before))
     assert have_changed(BatchJob("j", "u", 1, restrictions=started), SPEC, PolicySpec.model_validate(after)) == restarts

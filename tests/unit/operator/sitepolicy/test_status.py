@@ -25,9 +25,7 @@ def test_a_site_policy_counts_the_jobs_of_its_namespace() -> None:
     }
     runs = SiteJob("c", "hospital-c", "1", "u1", ("True", "Accepted", ""), ("True", "Running", ""), origin="team/runs")
     status = policy_status(raw, [runs], None, None, NOW)
-    assert (
-        status.items() > {"observedGeneration": 2, "activeJobs": 1, "waitingForApproval": 0, "peerTrust": "Hub"}.items()
-    )
+    assert status == {"observedGeneration": 2, "activeJobs": 1, "waitingForApproval": 0, "peerTrust": "Hub"}
     assert policy_status({**raw, "status": status}, [runs], None, None, NOW) is None
 
 
@@ -45,7 +43,7 @@ def test_pins_count_only_outside_the_hubs_cluster(
     status = policy_status({"metadata": {"generation": 1}, "spec": spec}, [], SiteKey("sha256:a"), connected, NOW)
     assert status is not None
     assert (status["siteKey"], status["peerTrust"]) == ("sha256:a", trust)
-    assert [each["reason"] for each in status["conditions"]] == [*reasons, "Location"]
+    assert [each["reason"] for each in status["conditions"]] == reasons
 
 
 @pytest.mark.parametrize("key", [SiteKey("sha256:a", "sha256:b"), SiteKey(problem=INVALID, message="damaged")])

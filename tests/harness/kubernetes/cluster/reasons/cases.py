@@ -28,7 +28,6 @@ _KMS: Final = "it needs a KMS: tests/e2e/control_plane/operator/test_kms.py"
 _KEYS: Final = "no job shows it: tests/e2e/control_plane/operator/test_site_keys.py"
 _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/test_deletion.py"
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
-_LAST_WORDS: Final = "no job shows it: tests/unit/operator/sitejob/test_last_words.py"
 _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budgets.py"
 _TURNS: Final = "it takes a second job: tests/e2e/nodes/test_turns.py"
 _TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
@@ -57,8 +56,6 @@ NOT_HERE: Final = {
     },
     Told("SitePolicy", "SettingsEffective", "NoEffect"): "no job shows it: tests/unit/policy/test_ineffective.py",
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
-    Told("SitePolicy", "LastWordsDefault", "Location"): _LAST_WORDS,
-    Told("SitePolicy", "LastWordsDefault", "Full"): _LAST_WORDS,
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "ScriptCutOff"): "after a job's end: tests/e2e/nodes/test_script_conditions.py",
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
@@ -80,7 +77,6 @@ NOT_HERE: Final = {
     Told(
         "FederatedJob", "Progressing", "RoundOverdue"
     ): "it takes more than five minutes: tests/unit/operator/federatedjob/test_timing.py",
-    Told("FederatedJob", "Progressing", "Stalled"): "it needs an upgraded hub: tests/unit/operator/test_deprecated.py",
     Told(
         "FederatedJob", "Failed", "WorkflowFailed"
     ): "this hub denies such code: tests/process/test_custom_workflow.py",

@@ -1,11 +1,12 @@
-"""What upgraded hubs keep of version 0.1: `floor`, defaults, reasons and labels."""
+"""Resources in the forms that earlier releases stored: `floor`, short approvals and the defaults of started jobs."""
 
 from __future__ import annotations
 
+import base64
+import gzip
 import hashlib
 import json
 import re
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -14,17 +15,17 @@ import pytest
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import Rule
 from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
+from fedjob.trust.approvals import history
+from fedjob.trust.approvals.stored import StoredJob
 from fedjob.trust.policy import approval, limits
 from fedjob_operator import names
-from fedjob_operator.bounds import server_bounds
 from fedjob_operator.ca import pki
 from fedjob_operator.crds.generate import definitions
 from fedjob_operator.kube.certificate_secret import UnknownFormatError
 from fedjob_operator.options import read
-from fedjob_operator.resources import deprecated
+from fedjob_operator.resources import legacy
 from fedjob_operator.resources.trust import Trust
 from fedjob_operator.site_link import registration
-from fedjob_operator.telemetry.metrics import Metrics
 
 ASSIGNMENT = SiteJobSpec.model_validate({
     "trustDomain": "hub.example", "site": "a", "sites": ["a"], "server": {"address": "server:8443", "name": "server"},
@@ -109,7 +110,7 @@ def approved_in_0_1(*, rounds: int = 10, generation: int = 4, accepted: str = "T
 def runs(site_job: dict[str, Any]) -> bool:
     spec = SiteJobSpec.model_validate(site_job["spec"])
     rule = Rule.model_validate({"name": "r", "images": [{"repository": "i"}]})
-    kept = deprecated.kept_approval(site_job, spec, approval.assignment_digest)
+    kept = legacy.expand_short_approval(site_job, spec)
     return approval.word(rule, spec, kept).status == "True"
 
 
@@ -136,8 +137,8 @@ def test_another_assignment_with_a_fitting_short_digest_is_not_approved() -> Non
     assert (runs(accepted), runs(other)) == (True, False)
 
 
-def as_of_0_1(world: Any, version: str = "0.1") -> None:
-    world.settings = replace(world.settings, compatibility_version=version)
+def store_status(world: Any, key: Any, **status: Any) -> None:
+    world.put(names.FEDERATED_JOB, key.namespace, key.name, status=status)
 
 
 def lost_seconds(world: Any, job: str) -> set[int]:
@@ -145,74 +146,98 @@ def lost_seconds(world: Any, job: str) -> set[int]:
     return {spec["serverLostSeconds"] for spec in specs if spec["job"]["name"] == job}
 
 
-@pytest.mark.integration
-def test_a_job_keeps_the_defaults_of_the_hub_at_its_start(world: Any) -> None:
-    as_of_0_1(world)
-    world.up(world.submit("before", failurePolicy={"siteRestarts": 1}))
-    world.up(world.submit("explicit", failurePolicy={"serverLostSeconds": 7200}))
-    as_of_0_1(world, "")
-    world.up(world.submit("after"))
-    as_of_0_1(world)
-    world.settle()
-    assert [lost_seconds(world, job) for job in ("before", "explicit", "after")] == [{600}, {7200}, {7200}]
+STARTED = {"startTime": "2030-01-01T00:00:00Z"}
+THREE = [{"name": name} for name in "abc"]
 
 
-@pytest.mark.parametrize(("version", "reason"), [("0.1", "Stalled"), ("", "RoundOverdue")])
-def test_an_overdue_round_has_the_hubs_reason_and_a_series_for_each(world: Any, version: str, reason: str) -> None:
-    as_of_0_1(world, version)
-    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
+@pytest.mark.parametrize(
+    ("status", "spec", "lost", "quorum", "start_when"),
+    [
+        (STARTED, {}, 600, 1, None),
+        (STARTED, {"failurePolicy": {"serverLostSeconds": 7200}, "startWhen": "AllDecided"}, 7200, 1, "AllDecided"),
+        ({**STARTED, "quorum": 2, "compatibilityVersion": "0.1"}, {}, 600, 2, None),
+        ({**STARTED, "quorum": 2}, {}, 7200, 2, None),
+        ({"quorum": 2, "compatibilityVersion": "0.1"}, {}, 7200, 2, "AllDecided"),
+        ({"quorum": 2}, {}, 7200, 2, "AllDecided"),
+    ],
+)
+def test_only_a_job_that_has_started_keeps_its_defaults(
+    world: Any, status: Any, spec: Any, lost: int, quorum: int, start_when: str | None
+) -> None:
+    world.add_site("c")
+    key = world.submit(sites=THREE, **spec)
+    store_status(world, key, **status)
     world.up(key)
-    world.now += timedelta(seconds=401)
-    world.settle()
-    assert world.condition(key, "Progressing") == ("False", reason)
-    assert world.status(key)["state"] == reason
-    metrics = Metrics()
-    metrics.observe_store(world.store)
-    series = [(s.name, s.labels) for family in metrics.registry.collect() for s in family.samples]
-    overdue = [labels["reason"] for _, labels in series if labels.get("type") == "Progressing"]
-    assert overdue == ["RoundOverdue", "Stalled"]
-    assert {name for name, labels in series if labels.get("namespace") == key.namespace} == deprecated.NAMESPACE_LABELED
+    assert lost_seconds(world, key.name) == {lost}
+    assert (world.status(key)["quorum"], world.status(key).get("startWhen")) == (quorum, start_when)
 
 
-@pytest.mark.parametrize(("version", "reason"), [("0.1", "ImagePull"), ("", "ImageNotFound")])
-def test_a_pods_problem_has_the_hubs_reason(world: Any, version: str, reason: str) -> None:
-    as_of_0_1(world, version)
-    key = world.submit()
-    world.settle()
-    waiting = {"name": "server", "state": {"waiting": {"reason": "ErrImagePull", "message": "manifest unknown"}}}
-    world.add_pod(world.jobs(names.SERVER)[0], {"phase": "Pending", "containerStatuses": [waiting]})
-    world.settle()
-    assert world.condition(key, "ServerReady") == ("False", reason)
+def test_a_job_that_has_adopted_a_volume_keeps_the_defaults_of_its_record() -> None:
+    job = {"spec": {}, "status": {"runningTime": "2030-01-01T00:00:00Z", "quorum": 1, "compatibilityVersion": "0.1"}}
+    assert legacy.normalize_job(job) == {**job, "spec": {"failurePolicy": {"serverLostSeconds": 600}}}
 
 
-@pytest.mark.parametrize(("version", "reason"), [("0.1", "Accepted"), ("", "CodeMissing")])
-def test_an_upgraded_hub_starts_a_script_that_its_runtime_image_may_have(world: Any, version: str, reason: str) -> None:
-    as_of_0_1(world, version)
+@pytest.mark.parametrize(
+    ("status", "reason"), [(STARTED, "Accepted"), ({"compatibilityVersion": "0.1"}, "CodeMissing")]
+)
+def test_a_job_that_0_1_started_may_have_its_script_in_the_runtime_image(world: Any, status: Any, reason: str) -> None:
     key = world.submit(trainer={"command": ["python", "train.py"]})
+    store_status(world, key, **status)
     world.settle()
     assert world.condition(key, "Accepted")[1] == reason
 
 
-SERVERS = {
-    "max": {"server": {"resources": {"limits": {"nvidia.com/gpu": "1"}}}},
-    "priorityClassNames": {"server": {"scheduling": {"priorityClassName": "high"}}},
-    "tolerations": {"server": {"scheduling": {"tolerations": [GPU]}}},
-    "nodeLabels": {"server": {"scheduling": {"nodeSelector": {"pool": "servers"}}}},
-    "serviceAnnotations": {"server": {"exposure": {"annotations": {"example.com/a": "b"}}}},
-    "initialModel.images": {
-        "model": {"initial": {"object": "net:Net"}},
-        "trainer": {"image": "fedjob-runtime:other", "command": ["python", "/app/train.py"]},
-    },
-}
+@pytest.mark.security
+def test_a_script_under_the_former_default_of_last_words_restarts_and_keeps_its_approval(world: Any) -> None:
+    def set_policy(status: Any, **exchange: str) -> None:
+        rule = {"name": "manual", "images": [{"repository": "fedjob-runtime"}], "inlineCode": "Allow"}
+        spec = {"rules": [rule], "limits": {"exchange": exchange}}
+        world.put(names.SITE_POLICY, key.namespace, "default", spec=spec, status=status)
+
+    def withholding() -> list[bool]:
+        maps = [raw for (kind, _, _), raw in world.objects.items() if kind == names.CONFIG_MAP.name]
+        clients = [raw for raw in maps if raw["metadata"]["labels"][names.ROLE_LABEL] == names.CLIENT]
+        return [json.loads(raw["data"][names.CONFIG_FILE]).get("withhold_words", False) for raw in clients]
+
+    def uids(role: str) -> set[str]:
+        return {job["metadata"]["uid"] for job in world.jobs(role)}
+
+    key = world.submit(failurePolicy={"siteRestarts": 0})
+    set_policy({}, lastWords="Full")  # which gives the Jobs that the implied value gave
+    world.settle()
+    world.approve_all()
+    world.up(key)
+    clients = uids(names.CLIENT)
+    servers = uids(names.SERVER)
+    assert withholding() == [False, False]
+
+    set_policy({"conditions": [{"type": "LastWordsDefault", "status": "True", "reason": "Full"}]})
+    world.settle()
+    world.orphans_die()
+    world.up(key)
+    assert withholding() == [True, True]
+    assert uids(names.CLIENT).isdisjoint(clients)
+    assert uids(names.SERVER) == servers
+    assert [(site["state"], site.get("restarts", 0)) for site in world.status(key)["sites"]] == [("Running", 0)] * 2
 
 
-@pytest.mark.parametrize("field", SERVERS)
-def test_an_unrestricted_bound_allows_only_its_own_option(world: Any, field: str) -> None:
-    key = world.submit(**SERVERS[field])
-    for unrestricted, reason in ((sorted(SERVERS.keys() - {field}), "ServerNotAllowed"), ([field], "Accepted")):
-        world.settings = replace(world.settings, bounds=server_bounds(json.dumps({"unrestricted": unrestricted})))
-        world.settle()
-        assert world.condition(key, "Accepted")[1] == reason
+@pytest.mark.parametrize(("default", "level"), [("Full", "Full"), ("Location", "Location"), (None, "Location")])
+def test_a_record_of_the_history_shows_the_default_that_applied_then(default: str | None, level: str) -> None:
+    site_job = {
+        "metadata": {"name": "j", "uid": "u", "generation": 1, "creationTimestamp": STARTED["startTime"]},
+        "spec": ASSIGNMENT.model_dump(mode="json", exclude_none=True),
+        "status": {
+            "observedGeneration": 1,
+            "conditions": [{"type": "Accepted", "status": "True", "reason": "Accepted"}],
+        },
+    }
+    policy = {"metadata": {"generation": 1}, "spec": {}}
+    if default is not None:
+        policy["status"] = {"conditions": [{"type": "LastWordsDefault", "reason": default}]}
+    data = gzip.compress(json.dumps({"format": 1, "siteJob": site_job, "policy": policy}).encode())
+    record = history.describe_decision(StoredJob(site_job), datetime.now(UTC))
+    _, stored = history.decode(record, {"binaryData": {history.DATA_KEY: base64.b64encode(data)}})
+    assert stored.spec.choose_last_words(ASSIGNMENT.privacy) == level
 
 
 def test_servers_use_the_runtime_image_without_their_own() -> None:
