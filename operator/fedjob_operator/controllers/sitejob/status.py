@@ -52,14 +52,12 @@ def compose(seen: ObservedSite, step: SiteStep, accepted: State, now: datetime, 
         "outputs": progress.outputs(seen, step.script.run),
         "approvedDigest": before.get("approvedDigest") or seen.kept_approval,
         "signedBy": seen.signed_by,
+        "decidedBy": seen.decided_by,
         "budget": seen.cost,
         "conditions": conditions,
     }
-    # Definitions of an earlier release drop decidedBy, so its absence alone is no reason to write.
-    has_same_rule = before.get("decidedBy", seen.decided_by) == seen.decided_by
-    if has_same_rule and all(value == before.get(key) for key, value in fields.items()):
+    if all(value == before.get(key) for key, value in fields.items()):
         return NOTHING
-    fields["decidedBy"] = seen.decided_by
     status = {key: value for key, value in fields.items() if value is not None}
     return Plan(status=status, events=transitions(old_conditions, conditions, _BAD_WHEN_TRUE, _QUIET))
 
