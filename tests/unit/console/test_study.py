@@ -1,4 +1,4 @@
-"""spec.study: approvals cover it, and neither earlier sites nor earlier approvals stop working."""
+"""spec.study: approvals cover it, and stored approvals and tokens without it stay valid."""
 
 import pytest
 
@@ -21,9 +21,7 @@ def test_the_digest_covers_each_field_of_a_study():
     assert len({assignment_digest(SiteJobSpec.model_validate(SPEC | {"study": each})) for each in studies}) == 5
 
 
-def test_an_earlier_site_gets_the_assignment_without_the_study_and_verifies_the_same_token():
-    earlier = [link.SUBMITTER, link.DELIVER_MODEL]
-    assert link.assignment("a", 64 * "0", DESCRIBED, earlier) == link.assignment("a", 64 * "0", PLAIN)
+def test_a_site_gets_the_study_and_a_token_does_not_cover_it():
     assert link.assignment("a", 64 * "0", DESCRIBED).spec["study"] == STUDY
     assert tokens.nonce(DESCRIBED) == tokens.nonce(PLAIN)
 

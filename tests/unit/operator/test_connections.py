@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.security, pytest.mark.integration]
 
 SYNC = f"POST {link.SYNC} HTTP/1.1\r\nHost: hub\r\n".encode()
 SIGN = f"POST {link.SIGN} HTTP/1.1\r\nHost: hub\r\n".encode()
-BODY = b'{"cluster": "uid-fedjob", "version": "1"}'
+BODY = b'{"cluster": "uid-fedjob", "version": "1.0"}'
 WHOLE = SYNC + b"Content-Length: %d\r\n\r\n%s" % (len(BODY), BODY)
 
 
