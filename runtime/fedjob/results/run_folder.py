@@ -92,14 +92,14 @@ def recall(folder: Path) -> dict[str, Any]:
         saved = json.loads(path.read_text(encoding="utf-8"))
         if saved["format"] != formats.RUN_RECORD:
             raise ValueError(version_text(saved["format"], formats.RUN_RECORD))
-        first_release = "job" not in saved  # fedjob 0.1: scripts ran in place, and the default quorum was 1
+        saved = _upgrade_record(saved, folder)
         return {
-            "job": _job_of(folder) if first_release else saved["job"],
+            "job": saved["job"],
             "uid": str(saved["uid"]),
             "attempt": int(saved["attempt"]),
             "keys": Path(str(saved.get("keys", ""))),
-            "in_place": bool(saved.get("inPlace", first_release)),
-            "quorum_of_one": bool(saved.get("quorumOfOne", first_release)),
+            "in_place": bool(saved.get("inPlace")),
+            "quorum_of_one": bool(saved.get("quorumOfOne")),
             "sites": int(saved.get("sites", 0)),
             "policies": {
                 site: {name: str(each[name]) for name in ("file", "digest")}
@@ -114,12 +114,15 @@ def recall(folder: Path) -> dict[str, Any]:
         ) from e
 
 
-def _job_of(folder: Path) -> str:
-    """Return the name of a run's job: that in its job file, else that in the folder's name."""
+def _upgrade_record(saved: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """Complete a record of fedjob 0.1, which names no job. Its scripts ran in place, and its default quorum was 1."""
+    if "job" in saved:
+        return saved
     try:
-        return load(folder / JOB_FILE).metadata.name
+        name = load(folder / JOB_FILE).metadata.name
     except JobFileError:
-        return folder.name.rpartition("-")[0]
+        name = folder.name.rpartition("-")[0]
+    return {"job": name, "inPlace": True, "quorumOfOne": True, **saved}
 
 
 def _what_is_wrong(error: Exception) -> str:

@@ -26,6 +26,7 @@ from ..workflows.scored_sites import ScoredSites
 from . import final_model
 from .rounds.coordinator import Coordinator
 from .rounds.record import score_of
+from .state.legacy import upgrade_best_record
 
 SITES_CHANGED = "ScoredSitesChanged"
 _RECORD = "best.json"
@@ -44,8 +45,7 @@ class BestKeeper:
         try:
             fields = json.loads((self._folder / _RECORD).read_bytes())
             best = from_json(BestModel, fields)
-            # Earlier releases recorded only its value.
-            score = from_json(Score, fields["score"]) if "score" in fields else Score(best.value)
+            score = from_json(Score, upgrade_best_record(fields)["score"])
         except (OSError, ValueError):
             return None, _NO_SCORE
         return (best, score) if (best.metric, best.goal) == (self.rule.metric, self.rule.goal) else (None, _NO_SCORE)

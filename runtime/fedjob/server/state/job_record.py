@@ -17,13 +17,12 @@ from typing import Any
 from blake3 import blake3
 
 from ...api.result import Absence, JobResult
-from ...base import earlier_messages
 from ...base.failure import Values
 from ...base.files import atomic_write, remove_temporary
 from ...base.text.formatting import version_text
 from ...errors import StateError
 from ...telemetry.records import InitialModel, from_json, to_json
-from . import earlier_record
+from . import legacy
 
 VERSION = 1
 FILE = "job.json"
@@ -122,12 +121,10 @@ class JobRecord:
         self._initial, self._departed, self._end = initial, departed, end
 
     def _read(self) -> tuple[str, Mapping[str, Absence], Mapping[str, Any], frozenset[str]]:
-        folder = self._path.parent
         try:
-            saved = json.loads(self._path.read_bytes())
-            if saved["version"] != VERSION:
-                raise StateError(f"{self._path}: {version_text(saved['version'], VERSION)}")
-            gone, end = saved["departed"], dict(saved["end"])
+            saved = legacy.upgrade_job_record(self._parse_file(), self._path.parent)
+            gone = saved["departed"]
+            end = saved["end"]
             sites = gone["sites"] if gone["attempt"] == self._attempt else {}
             departed = {str(site): Absence(str(why["reason"]), str(why["message"])) for site, why in sites.items()}
             if end:
@@ -136,21 +133,22 @@ class JobRecord:
             if not isinstance(revoked := saved.get("revoked", []), list):
                 raise TypeError("revoked is not a list")
             self.origin = from_json(InitialModel, saved["origin"]) if "origin" in saved else None
-            # fedjob 0.2.0 wrote this file beside the earlier ones without reading them.
-            initial = str(saved["initialModel"]) or earlier_record.initial_model(folder)
-            return initial, departed, end, frozenset(map(str, revoked))
-        except FileNotFoundError:
-            departed = earlier_record.departed(folder, self._attempt)
-            return earlier_record.initial_model(folder), departed, earlier_record.end(folder), frozenset()
+            return str(saved["initialModel"]), departed, end, frozenset(map(str, revoked))
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:
             raise StateError(f"{self._path}: damaged: {e!r}") from e
 
+    def _parse_file(self) -> dict[str, Any] | None:
+        try:
+            saved: dict[str, Any] = json.loads(self._path.read_bytes())
+        except FileNotFoundError:
+            return None
+        if saved["version"] != VERSION:
+            raise StateError(f"{self._path}: {version_text(saved['version'], VERSION)}")
+        return saved
+
 
 def _result(end: Mapping[str, Any]) -> JobResult:
-    if "values" in end:
-        values: Values = {str(name): int(value) for name, value in end["values"].items()}
-    else:
-        values = earlier_messages.read_values(end["reason"], end["message"])
+    values = {str(name): int(value) for name, value in end["values"].items()}
     return JobResult(end["state"], end["reason"], end["message"], values)
 
 
