@@ -68,11 +68,6 @@ def metric_notes(record: RoundRecord, everyone: Sequence[str], most: int = 3) ->
     return [*told, f"Sites are also missing from {plural(more, 'other mean')}."] if more else told
 
 
-def left_out(feature: FeatureStatistics) -> tuple[Missing, ...]:
-    """Return the sites that a feature's moments leave out. Earlier releases recorded only `suppressed_at`."""
-    return feature.left_out or tuple(Missing(site, "Suppressed", "too few values") for site in feature.suppressed_at)
-
-
 def describe_count(moments: Moments) -> str:
     """Return the number of values behind a mean: "218", or "≥ 218" if it is a bound."""
     return f"≥ {count_text(moments.count)}" if moments.count_is_bound else count_text(moments.count)
@@ -80,7 +75,7 @@ def describe_count(moments: Moments) -> str:
 
 def sites_text(feature: FeatureStatistics) -> str:
     """Return whom a feature's moments describe: "all sites" or "2 of 3 sites"."""
-    have, lack = len(feature.sites), len(left_out(feature))
+    have, lack = len(feature.sites), len(feature.left_out)
     if lack and feature.overall and not have:  # masks hide the sites' own figures
         return f"all but {plural(lack, 'site')}"
     return f"{have} of {plural(have + lack, 'site')}" if lack else "all sites"
@@ -101,7 +96,7 @@ def notes(features: Sequence[FeatureStatistics]) -> list[str]:
     """Return a line for all features that lack the same sites for the same reasons."""
     names: dict[str, list[str]] = {}
     for feature in features:
-        if lacks := left_out(feature):
+        if lacks := feature.left_out:
             names.setdefault(f"of {sites_text(feature)}, {without(lacks)}", []).append(feature.name)
         more = feature.histogram.left_out if feature.histogram else ()
         if {each.site for each in more} - {each.site for each in lacks}:

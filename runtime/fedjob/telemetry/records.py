@@ -15,17 +15,17 @@ import math
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, fields, is_dataclass, replace
+from dataclasses import dataclass, field, fields, is_dataclass
 from functools import cache, lru_cache
 from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, TypeVar, get_args, get_origin
 
-from ..base import earlier_messages
 from ..base.failure import Failure
 from ..base.files import atomic_write
 from ..base.text.formatting import plural, version_text
 from ..base.text.sanitize import one_line
+from .legacy import upgrade_record
 
 VERSION = 1  # in each record of these files; raised only for a change that older readers would misread
 HISTORY_FILE = "history.jsonl"
@@ -721,28 +721,16 @@ def from_json(kind: type[Record], data: object) -> Record:
     """
     if not isinstance(data, Mapping):
         raise ValueError(f"a {kind.__name__} is a JSON object, not {data!r}")  # noqa: TRY004  # bad data, not a bug
+    data = upgrade_record(kind.__name__, data)
     present = {
         attribute: _decode(annotation, data[name], f"{kind.__name__}.{name}")
         for attribute, name, annotation in _layout(kind)
         if name in data
     }
-    if "cause" not in present and (cause := _earlier_cause(kind, present)):
-        present["cause"] = cause
     try:
         return kind(**present)
     except TypeError as exc:
         raise ValueError(str(exc).replace("__init__()", "JSON")) from exc
-
-
-def _earlier_cause(kind: type, present: Mapping[str, Any]) -> Failure | None:
-    """Return the cause of a record that only has it within its text, as earlier releases wrote it."""
-    if kind is Missing:
-        return earlier_messages.read_cause(present.get("reason", ""), present.get("message", ""))
-    if kind is SiteStatus:
-        return earlier_messages.read_root_cause(present.get("message", ""))
-    if kind is Participation:
-        return earlier_messages.read_root_cause(present.get("why", ""))
-    return None
 
 
 def append(path: Path, *records: RoundRecord | LoggedValue) -> None:
@@ -766,11 +754,9 @@ def read_history(path: Path) -> list[RoundRecord]:
     """
     found: dict[tuple[int, str], RoundRecord] = {}
     for record in _read_lines(path, RoundRecord):
-        if record.kind == "Evaluate":
-            found[record.round, "Evaluate"] = record
-        else:  # fedjob 0.2 named a round of a Custom workflow after its last task
+        if record.kind == "Train":
             found.pop((record.round, "Evaluate"), None)
-            found[record.round, "Train"] = replace(record, kind="Train")
+        found[record.round, record.kind] = record
     return list(found.values())
 
 

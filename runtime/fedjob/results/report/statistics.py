@@ -76,7 +76,7 @@ def _by_site(feature: FeatureStatistics, odd: set[str]) -> Chart:
     note, which = "mean ± standard deviation", f"{_SITES}" if marked else f"the {_SITES} largest"
     note += f"; {which} of {len(feature.sites)} sites" if len(feature.sites) > _SITES else ""
     note += f"; at least {count_text(feature.missing_at_least)} rows have no value" if feature.missing_at_least else ""
-    note += f"; {coverage.without(lacks)}" if (lacks := coverage.left_out(feature)) else ""
+    note += f"; {coverage.without(feature.left_out)}" if feature.left_out else ""
     layout = {"yaxis": {"type": "category", "autorange": "reversed", "automargin": True, "showgrid": False}}
     if not feature.sites:  # masks hide the sites' own figures
         layout["xaxis"] = {"visible": feature.overall is not None}
