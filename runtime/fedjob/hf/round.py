@@ -18,6 +18,7 @@ from typing import Any
 from ..model import FLModel
 from ..training import random_state
 from ..training.exchange import ModelExchange
+from ..training.legacy import upgrade_hf_state
 from ..training.optimizer_state import Optimization
 from ..training.patches import overridden
 from ..training.swapped_weights import SwapWatch
@@ -46,7 +47,8 @@ class Round:
         self.steps = self.examples = 0
         self.state: dict[str, Any] = {}
         self._trainer, self._exchange, self._reader, self._reporters = trainer, exchange, reader, reporters
-        self._client, self._saved = exchange.client, exchange.state
+        self._client = exchange.client
+        self._saved = upgrade_hf_state(exchange.state, received.current_round or 0)
         self._backend = backend
         self._callbacks = CallbackStates(trainer, self._client)
         self._folder: Path = self._client.config.work / f"trainer-{self._client.ranks.rank}"
@@ -54,11 +56,9 @@ class Round:
         self._first_step: int = saved["trainer"]["global_step"] if saved else 0
         self._own: Mapping[str, Any] = {}  # this rank's part of the saved state
         self._length = Length()
-        if "ranks" in saved:
+        if saved:
             self._own = saved["ranks"][self._client.ranks.rank % len(saved["ranks"])]
             self._length = Length(**saved["length"])
-        elif saved:  # earlier versions kept neither
-            self._length = Length(received.current_round or 0, self._first_step, saved["trainer"]["epoch"])
         # A site that has missed rounds is behind in its schedule. A workflow may also ask twice in a round.
         self._rounds_left = max((received.total_rounds or 1) - min(self._length.rounds, received.current_round or 0), 1)
         self._last_step, self._last_epoch = 0, math.inf
@@ -119,16 +119,15 @@ class Round:
         return max(epochs, place.epoch + math.ceil((within + steps) / epoch_steps)), epoch_steps, *rest, whole.steps
 
     def _saved_place(self, loader: Any, batch_size: int, accumulation: int) -> Place:
-        if self._own or self._saved is None:
-            return Place(**self._own.get("place", {}))
-        # Earlier versions kept only the number of steps.
+        if self._saved is None:
+            return Place()
+        if "epoch" in self._own["place"]:
+            return Place(**self._own["place"])
+        # See `upgrade_hf_state`.
         return Place.after(self._first_step, loader, batch_size, accumulation, self._end_random())
 
     def _end_random(self) -> dict[str, Any]:
-        assert self._saved is not None
-        if self._own:
-            return dict(self._own["place"]["random"]["end"])
-        return dict(self._saved["random"][self._client.ranks.rank % len(self._saved["random"])])
+        return dict(self._own["place"]["random"]["end"])
 
     def _write_checkpoint(self, step: int) -> None:
         """Write the counters. step: from which the trainer derives this site's place; `_begin` puts the true one."""
@@ -144,17 +143,16 @@ class Round:
         """Restore what the checkpoint lacks."""
         trainer, state, saved = self._trainer, self._trainer.state, self._saved
         self._optimization = self._backend.open_optimization()
-        self._callbacks.restore(None if saved is None else saved.get("callbacks", {}))
+        self._callbacks.restore(None if saved is None else saved["callbacks"])
         self._stack.enter_context(early_stopping_afresh(trainer))
         if saved is None:
             return
-        earlier = {"schedules": [saved["schedule"]]} if "schedule" in saved else {}
-        for afresh in self._optimization.restore({**saved, **earlier}):
+        for afresh in self._optimization.restore(saved):
             self._client.warn("OptimizerReset", afresh)
         if trainer.accelerator.scaler is not None and saved["scaler"]:
             trainer.accelerator.scaler.load_state_dict(saved["scaler"])
         state.global_step = trainer._initial_global_step = self._first_step
-        trainer._globalstep_last_logged = self._own.get("logged_step", self._first_step)
+        trainer._globalstep_last_logged = self._own["logged_step"]
         state.compute_steps(trainer.args, state.max_steps)
         exportable = [each for each in (*trainer.callback_handler.callbacks, trainer.control) if _is_exportable(each)]
         state.stateful_callbacks = type(state)(stateful_callbacks=exportable).stateful_callbacks

@@ -75,15 +75,16 @@ class Optimization:
     def restore(self, saved: Mapping[str, Any]) -> list[str]:
         """Continue from what `read` has returned. Return a sentence for each part that has to start afresh.
 
-        saved: may lack `settings`, as the state of earlier versions does. The optimizers take over its tensors.
+        The optimizers take over the tensors of `saved`.
         """
-        before, afresh = saved.get("settings") or self._assumed(saved), []
+        before = self._upgrade_settings(saved)
+        afresh = []
         if len(saved["optimizers"]) != len(self._optimizers):
             counts = f"{len(self._optimizers)} optimizers instead of {len(saved['optimizers'])}"
             return [f"the script has {counts}, so optimizers and schedules start afresh"]
         if len(saved["schedules"]) < len(self._schedulers):
             afresh.append("the script has a new learning rate schedule, which starts at its first step")
-        self._checksums = list(before.get("checksums", self._checksums))
+        self._checksums = list(before["checksums"])
         for number in range(len(self._optimizers)):
             if why := self._restore_optimizer(number, saved["optimizers"][number], before):
                 afresh.append(why)
@@ -108,15 +109,21 @@ class Optimization:
                 )
         return found
 
-    def _assumed(self, saved: Mapping[str, Any]) -> dict[str, Any]:
-        """Return settings for a state without any, such that those of the script apply."""
+    def _upgrade_settings(self, saved: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings of a state of any release. Those of the script apply to one of fedjob 0.2, which has none."""
+        if "rates" in saved.get("settings", {}):
+            return dict(saved["settings"])
+        rates = [_rates(each.get("param_groups", ())) for each in saved["optimizers"]]
+        added = {"rates": rates, "checksums": self._checksums}
+        if "settings" in saved:
+            return {**saved["settings"], **added}
         groups = [_groups(each["param_groups"]) for each in saved["optimizers"]]
         for old, new in zip(groups, self._built["groups"], strict=False):
             for group, built in zip(old, new, strict=False):
                 if not all(map(_replays, self._schedulers)):  # the rate is progress then, as on a plateau
                     group["lr"] = built["lr"]
         names = [_members(each, self._names()) for each in self._optimizers]
-        return {**self._built, "groups": groups, "names": names, "factors": None}
+        return {**self._built, **added, "groups": groups, "names": names, "factors": None}
 
     def _names(self) -> dict[int, str]:
         return {id(value): name.replace("_orig_mod.", "") for name, value in self._module.named_parameters()}
@@ -135,10 +142,10 @@ class Optimization:
             copies.examine()
 
         if self._fresh or not saved:
-            self._restart(number, saved, before)
+            self._restart(number, before)
             return None
         if copies.cannot_follow and copies.were_replaced(self._checksums[number]):
-            self._restart(number, saved, before)
+            self._restart(number, before)
             return (
                 f"the optimizer {type(unwrapped(optimizer)).__name__} starts afresh in each round, because its state "
                 "would pull the global model back to this site's earlier weights; confirm this with "
@@ -150,7 +157,7 @@ class Optimization:
             return None
         return None if self._load_state(number, saved, before) else misfit
 
-    def _restart(self, number: int, saved: Mapping[str, Any], before: Mapping[str, Any]) -> None:
+    def _restart(self, number: int, before: Mapping[str, Any]) -> None:
         """Leave an optimizer as the script has built it, except for the values that schedules have set."""
         optimizer, old, new = self._optimizers[number], before["groups"][number], self._built["groups"][number]
         self._checksums[number] = {}
@@ -162,8 +169,7 @@ class Optimization:
             _clear_state(optimizer)
         if len(old) != len(new):
             return
-        # Earlier versions kept the rates only in the state dict.
-        rates = before["rates"][number] if "rates" in before else _rates(saved["param_groups"])
+        rates = before["rates"][number]
         old, new = _rates(old), _rates(new)
         for at, (group, values) in enumerate(zip(optimizer.param_groups, rates, strict=False)):
             group.update(copy.deepcopy(_group(values, old[at], new[at]) if at < len(new) else values))

@@ -9,6 +9,7 @@ from typing import Any
 
 from ...model import FLModel
 from ..exchange import ModelExchange
+from ..legacy import upgrade_lightning_state
 from ..optimizer_state import Optimization
 from ..patches import Patches, nothing
 from ..swapped_weights import SwapWatch
@@ -52,8 +53,8 @@ class Round:
     ) -> None:  # fmt: skip
         self._trainer, self._loop, self._exchange, self._length = trainer, trainer.fit_loop, exchange, length
         self._start_from_global, self._fresh_optimizer = start_from_global, fresh_optimizer
-        self._saved: Mapping[str, Any] = exchange.state or {}
         self.number, self._rounds = received.current_round or 0, received.total_rounds or 1
+        self._saved = upgrade_lightning_state(exchange.state or {}, self.number, trainer.world_size)
         self._is_last = self.number >= self._rounds - 1
         left = left if left is not None and left.round == self._saved.get("round") else None
         self._hooked = [each() for each in left.hooked] if left else []
@@ -127,8 +128,7 @@ class Round:
     def _set_limits(self, patches: Patches) -> None:
         """Let schedules see the length of the whole training: the rounds so far, and the rest at today's length."""
         loop, length = self._loop, self._length
-        earlier = {"rounds": self.number if self._saved else 0, "epochs": self._first_epoch, "steps": self._first_step}
-        plan = self._saved.get("plan", earlier)
+        plan = self._saved.get("plan", {"rounds": 0, "epochs": -1, "steps": -1})
         epochs = self._first_epoch if plan["epochs"] < 0 else max(plan["epochs"], self._first_epoch)
         steps = self._first_step if plan["steps"] < 0 else plan["steps"]
         rest = max(self._rounds - plan["rounds"], 1)
@@ -208,9 +208,6 @@ class Round:
         trainer.callback_metrics.update(self._saved.get("metrics", {}))
         if self._data:
             self._order.write_random(self._data["end"])
-        elif "random" in self._saved:  # of an earlier version
-            ranks = self._saved["random"]
-            self._order.write_random({"process": ranks[self._exchange.client.ranks.rank % len(ranks)], "loaders": []})
         self._order.begun = True
 
     def _call_epoch_start(self, owner: Any) -> None:
