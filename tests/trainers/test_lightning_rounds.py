@@ -11,6 +11,7 @@ from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, SubsetRandomSampler, WeightedRandomSampler, random_split
 
 import fedjob
+from fedjob.training.exchange import ModelExchange
 from trainers.lightning_rounds import DATA, Net, Stream, forget, loader, run, trainer
 
 pytestmark = pytest.mark.filterwarnings("ignore")
@@ -390,3 +391,25 @@ def test_a_tuner_works_with_a_patched_trainer():
 def test_a_callback_without_a_meaning_in_rounds_is_refused(callback):
     with pytest.raises(ValueError, match=type(callback).__name__):
         fedjob.patch(trainer(max_epochs=1, callbacks=[callback]))
+
+
+@pytest.mark.parametrize("schedule", [cosine, one_cycle])
+def test_training_continues_from_the_state_of_an_earlier_release(schedule, monkeypatch):
+    def train():
+        lightning.seed_everything(0, verbose=False)
+        seen = []
+
+        def script():
+            # A new process would have other random numbers.
+            loop(Net(seen, schedule), trainer(max_epochs=2), loader(), before=lambda: torch.manual_seed(len(seen)))
+
+        return run(script).file, seen
+
+    def send_as_before(exchange, module, examples, steps, state):
+        earlier = {name: state[name] for name in ("optimizers", "schedules", "precision", "progress")}
+        send(exchange, module, examples, steps, earlier | {"random": [state["data"][0]["end"]["process"]]})
+
+    expected = train()
+    send = ModelExchange.send
+    monkeypatch.setattr(ModelExchange, "send", send_as_before)
+    assert train() == expected

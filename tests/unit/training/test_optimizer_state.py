@@ -94,6 +94,16 @@ def test_a_changed_schedule_continues_as_if_it_had_always_applied(schedule, chan
     assert second.optimizer.state[second.module[0].weight]["step"] == total
 
 
+def test_a_fresh_optimizer_takes_its_rate_from_a_state_whose_settings_lack_it():
+    whole, first, second = (Training("chain", steps=9) for _ in range(3))
+    rates = first.train(4)
+    saved = first.state.read()
+    del saved["settings"]["rates"], saved["settings"]["checksums"]
+    assert Optimization(second.module, [second.optimizer], [second.scheduler], fresh=True).restore(saved) == []
+    assert not second.optimizer.state
+    assert rates + second.train(5) == whole.train(9)
+
+
 def test_a_plateau_keeps_its_cuts_under_a_new_rate_and_patience():
     def plateau(patience):
         return lambda optimizer, *_: schedules.ReduceLROnPlateau(optimizer, factor=0.5, patience=patience)
