@@ -135,12 +135,18 @@ class TaskFiles:
             return OFFER_HEADER_BYTES.value
         return 4 * max(part.layout.data_start for part in self.parts.values()) + SLACK_BYTES
 
+    def _check_meta(self, header: Header) -> str:
+        """Return why the task's kind rejects the meta of a result, or ""."""
+        if self.kind.check is None:
+            return ""
+        return self.kind.check(json.loads(self.header or "{}").get("meta", {}), header.meta)
+
     def check_announced(self, announce: wire.Announce, limits: Limits) -> Header | Absence:
         """Validate an announcement: return its header, or why its tensors need not travel."""
         header = read_header(announce.header)
         if isinstance(header, Absence):
             return header
-        if self.kind.check and (why := self.kind.check(json.loads(self.header or "{}").get("meta", {}), header.meta)):
+        if why := self._check_meta(header):
             return Absence("Malformed", why)
         expected = limits.params_type if self.kind.update else ParamsType.FULL
         largest = largest_parts(self.kind, {name: part.layout for name, part in self.parts.items()})
@@ -211,7 +217,7 @@ class TaskFiles:
         self.records[site] = replace(record, bytes_whole=header.whole, clipped=clipped)
 
     def restore(self, journal: Journal, without: Container[str] = ()) -> None:
-        """Take the results that the journal names, except those whose files are damaged. without: sites."""
+        """Take the results that the journal names, except those that are damaged or invalid. without: sites."""
         for entry in journal.records:
             if entry["event"] == "accepted" and entry["ask"] == self.key.entry and entry["site"] not in without:
                 self._restore(entry, journal)
@@ -220,6 +226,9 @@ class TaskFiles:
         header, site = Header(**entry["header"]), entry["site"]
         if self.kind.trains and not entry["parts"].keys() >= set(self.kind.needs):
             return  # secure aggregation has been switched on or off since
+        if why := self._check_meta(header):  # the release that accepted it may have expected less
+            log.warning("cannot use the result of site %s: %s; requesting it again", site, why, extra={"site": site})
+            return
         try:
             parts = {
                 name: _restored_part(part, journal)
