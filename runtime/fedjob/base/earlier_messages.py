@@ -1,7 +1,7 @@
-"""The data in the messages of fedjob 0.1 to 0.3, which did not send or store it beside the text.  PURE
+"""The data in the messages of fedjob 0.1 to 0.3, which did not store it beside the text.  PURE
 
-This is the only module that parses fedjob's own messages. Its functions are called where a file, a status or a peer's
-message enters, and only if it lacks the field with the data. The wording here is that of those releases, so it never
+This is the only module that splits fedjob's own messages. Its functions are called where a file or the status of a
+resource is read, and only if it lacks the field with the data. The wording here is that of those releases, so it never
 changes, whatever the present messages say.
 """
 
@@ -16,10 +16,6 @@ _SEPARATOR: Final = ": "
 _DEATHS: Final = ("RestartBudgetExhausted", "SiteFailedByRule", "ScriptFailed", "ScriptEnded")
 _RAN: Final = re.compile(r"the job has run for (\d{1,18}) s")
 _RULE: Final = re.compile(r"rule ([a-z0-9-]+)")
-_JOB_OVER: Final = "the job is over"
-
-
-# ------------------------------------------------------------------------------------------------------------ sites
 
 
 def read_failure(text: str) -> Failure:
@@ -28,40 +24,22 @@ def read_failure(text: str) -> Failure:
     return Failure(reason, message)
 
 
-def read_departure(text: str) -> Failure:
-    """Return why a site has departed, from `departures.json` of fedjob 0.1."""
-    return Failure("JobOver", text) if text == _JOB_OVER else read_failure(text)
-
-
-def read_decline(text: str) -> Failure | None:
-    """Return the failure in the text of a declined task, "SITE: REASON: message"; None for any other text."""
-    match text.split(_SEPARATOR, 2):
-        case [site, reason, message] if is_reason(reason):
-            return Failure(reason, message, site)
-    return None
-
-
 def read_cause(reason: str, message: str) -> Failure | None:
     """Return the cause in the message of a site's absence, if that names one."""
     if reason == "Declined":
-        return read_decline(message)
+        return _read_decline(message)
     departure = read_failure(message)
     if reason == "PeerLost" and departure.reason in (*_DEATHS, "Revoked"):
         return departure
     return None
 
 
-def read_root_cause(text: str) -> Failure | None:
-    """Return the root of a chain in a site's status, such as "PeerLost: ScriptFailed: …"; None without a reason."""
-    failure = read_failure(text)
-    if _SEPARATOR not in text or not is_reason(failure.reason):
-        return None
-    if failure.reason == "PeerLost":
-        return read_cause(failure.reason, failure.message) or failure
-    return failure
-
-
-# ------------------------------------------------------------------------------------------------------------- jobs
+def _read_decline(text: str) -> Failure | None:
+    """Return the failure in the text of a declined task, "SITE: REASON: message"; None for any other text."""
+    match text.split(_SEPARATOR, 2):
+        case [site, reason, message] if is_reason(reason):
+            return Failure(reason, message, site)
+    return None
 
 
 def read_values(reason: str, message: str) -> Values:
@@ -76,6 +54,3 @@ def read_deciding_rule(reason: str, message: str) -> dict[str, Any]:
     """Return status.decidedBy of a SiteJob, from the reason and the message of its condition Accepted."""
     rule = _RULE.match(message)
     return {"rule": rule[1] if rule else None, "approved": reason == "Accepted" and ", approved by " in message}
-
-
-# ---------------------------------------------------------------------------------------------------- installations

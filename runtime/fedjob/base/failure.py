@@ -1,7 +1,7 @@
 """A failure as data: its reason and its site, beside the message for people.  PURE
 
 Programs decide by reasons, sites and values, never by a message, whose wording may change in any release. What an
-earlier release has only said in a message, `earlier_messages` turns into the same data.
+earlier release has only stored in a message, `earlier_messages` turns into the same data.
 """
 
 import re
