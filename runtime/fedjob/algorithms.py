@@ -12,6 +12,7 @@ from .api.v1alpha1.workflows.custom import FileWorkflow
 from .base.sibling_files import Read, find_siblings
 from .tabular.boosted_trees import tasks as boosting_tasks
 from .tabular.boosted_trees.server import algorithm as boosted_trees
+from .tabular.legacy import upgrade_statistics, upgrade_trees
 from .tabular.regression.server import algorithm as regression
 from .tabular.statistics import server as statistics
 from .tabular.statistics.masked import server as masked_statistics
@@ -41,6 +42,7 @@ from .workflows import (
 )
 from .workflows.algorithm import Algorithm, AnyAlgorithm, AtSites, from_module
 from .workflows.decentralized import gossip, peer_cross_site, peer_cyclic, split, swarm
+from .workflows.legacy import upgrade_custom
 
 WORKFLOWS: dict[str, AnyAlgorithm] = {
     # Averaging
@@ -82,6 +84,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         statistics.TASK_KINDS,
         masked=masked_statistics.server,
         site_tables=select_site_tables,
+        upgrade=upgrade_statistics,
     ),
     "BoostedTrees": Algorithm(
         boosted_trees.State,
@@ -89,6 +92,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         boosted_trees.server,
         boosting_tasks.TASK_KINDS,
         masked=partial(boosted_trees.server, masked=True),
+        upgrade=upgrade_trees,
     ),
     "Regression": Algorithm(
         regression.State,
@@ -121,7 +125,7 @@ def algorithm_for(workflow: Mapping[str, Any], code: str, read: Read = lambda _:
     if kind is not None and issubclass(kind, FileWorkflow):
         parsed = kind.model_validate(workflow)
         own = custom.UserWorkflow(parsed, code, find_siblings(parsed.file, code, read))
-        return Algorithm(own.State, own.start, own.server, own.TASK_KINDS, client=own.client)
+        return Algorithm(own.State, own.start, own.server, own.TASK_KINDS, client=own.client, upgrade=upgrade_custom)
     if name not in WORKFLOWS:
         raise KeyError(f"the workflow {name} has no algorithm in fedjob.algorithms.WORKFLOWS")
     return WORKFLOWS[name]

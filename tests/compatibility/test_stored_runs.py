@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 
 import pytest
 import yaml
@@ -10,12 +11,14 @@ from typer.testing import CliRunner
 from fedjob.api.result import Absence
 from fedjob.cli.commands import app
 from fedjob.errors import StateError
+from fedjob.jobfile import load
 from fedjob.results.export.source import read_lineage
 from fedjob.results.report.page import build
 from fedjob.results.report.summary import read_outcome
-from fedjob.server.state import formats
+from fedjob.server.state import attempts, formats
 from fedjob.server.state.job_record import JobRecord
 from harness.releases import (
+    CHECKPOINTS,
     FOLDER,
     HUB_BACKUP,
     JOBS,
@@ -29,7 +32,9 @@ from harness.releases import (
     SERIES_COMMAND,
     SITE_HOME,
     STORED_RUNS,
+    V0_2,
     digest_models,
+    extract,
     fedjob,
     having,
     read_spending,
@@ -78,7 +83,7 @@ def test_every_release_has_a_finished_an_interrupted_and_a_failed_run():
     assert FIRST in RELEASES
     assert {(release, name) for release in RELEASES for name in ("finished", "interrupted", "failed")} <= set(STORED)
     assert {(LATEST, name) for name in STORED_RUNS} <= set(STORED)
-    assert all(LATEST in having(name) for name in (REGRESSION, SERIES, HUB_BACKUP, SITE_HOME))
+    assert all(LATEST in having(name) for name in (REGRESSION, SERIES, HUB_BACKUP, SITE_HOME, *CHECKPOINTS.values()))
 
 
 @pytest.mark.parametrize(("release", "name"), STORED)
@@ -107,11 +112,14 @@ def test_a_stored_run_resumes_to_the_model_of_an_undisturbed_one(release, name, 
     # The interruption waits only for sites a and b, so site c may have trained without storing its update.
     has_trained = name == "interrupted-masked" and "2" in trained(release, tmp_path, "c")
     must_repeat = has_trained and not any(run.glob("state/sites/c/masking/update-2-*.json"))
+    repeating = {"c"} if must_repeat else set()
+    if (release, name) == (V0_2, "interrupted-swarm"):  # the stored update has no origin
+        repeating = {"a"}
     fedjob(ROOT, tmp_path, "run", STORED_RUNS[name][0], "--resume")
     assert (run / "model.safetensors").read_bytes() == (tmp_path / "undisturbed.safetensors").read_bytes()
     if runs_training_loop(name):
         for site in sites_of(name):
-            assert trained(release, tmp_path, site) == list("01223" if must_repeat and site == "c" else "0123")
+            assert trained(release, tmp_path, site) == list("01223" if site in repeating else "0123")
     assert ("the job had ended before" in (run / "logs/server.log").read_text()) == (name == "finished")
 
 
@@ -138,6 +146,41 @@ def test_a_stored_run_with_noise_continues_what_its_sites_have_spent(release, na
         assert 2.99 < status["privacy"]["sites"][site]["epsilon"] <= 3
         assert trained(release, tmp_path, site) == list("0123")
         assert sorted(number for number, _ in released_updates(run, site)) == [0, 1, 2, 3], "one draw of noise a round"
+
+
+def resume_beside_an_undisturbed_run(job, stored):
+    """Resume the run in the directory `stored`. Return its run directory, and that of a new run of the same job."""
+    fedjob(ROOT, stored, "run", job, "--resume")
+    undisturbed = shutil.copytree(JOBS, stored.with_name("undisturbed"))
+    fedjob(ROOT, undisturbed, "run", job)
+    return stored / RUN, undisturbed / RUN
+
+
+@pytest.mark.sample(1)
+@pytest.mark.integration
+@pytest.mark.parametrize("release", having(CHECKPOINTS["custom.yaml"]))
+def test_a_stored_custom_workflow_resumes_with_its_whole_state(release, tmp_path):
+    stored = extract(FOLDER / release / CHECKPOINTS["custom.yaml"], tmp_path / "stored")
+    resumed, undisturbed = resume_beside_an_undisturbed_run("custom.yaml", stored)
+    assert (resumed / "model.safetensors").read_bytes() == (undisturbed / "model.safetensors").read_bytes()
+    assert [record.kind for record in read_outcome(resumed).rounds] == ["Train"] * 4
+    assert trained(release, stored, "a") == list("0123")
+
+
+@pytest.mark.sample(1)
+@pytest.mark.integration
+@pytest.mark.parametrize("release", having(CHECKPOINTS["statistics.yaml"]))
+def test_stored_statistics_resume_to_the_figures_of_an_undisturbed_run(release, tmp_path):
+    stored = extract(FOLDER / release / CHECKPOINTS["statistics.yaml"], tmp_path / "stored")
+    # A new attempt would discard the open round. On a cluster, a new server may continue the same attempt.
+    attempts.write(stored / RUN / "state", attempts.Attempt(2, load(stored / "statistics.yaml")))
+    runs = resume_beside_an_undisturbed_run("statistics.yaml", stored)
+    resumed, undisturbed = (json.loads((run / "statistics.json").read_text())["age"] for run in runs)
+    [small] = resumed.pop("leftOut")
+    assert (small["site"], small["reason"]) == ("s", "Suppressed" if release == V0_2 else "TooFewValues")
+    del undisturbed["leftOut"]
+    assert resumed == undisturbed
+    assert resumed["overall"]["count"] == 1000
 
 
 @pytest.mark.parametrize("release", having(REGRESSION))

@@ -47,6 +47,8 @@ STORED_RUNS = {
 # From 0.4.0 on, a release also stores a finished regression, and a series that is interrupted in its third job.
 REGRESSION, SERIES = "finished-regression", "interrupted-series"
 SERIES_COMMAND = ("run", "fedavg.yaml", "--vary", "workflow.rounds=2,4", "--baseline")
+# Job file -> the archive of a directory with all jobs, in which that one is interrupted. Their states have own forms.
+CHECKPOINTS = {"statistics.yaml": "interrupted-statistics.tar.xz", "custom.yaml": "interrupted-custom.tar.xz"}
 HUB_BACKUP, SITE_HOME = "hub-backup.tar.xz", "site-home.tar.xz"
 NOT_REPEATABLE = ("private.yaml",)  # its noise has no seed
 
@@ -171,6 +173,14 @@ def _store_series(source: Path, work: Path, target: Path) -> None:
     (target / "undisturbed.json").write_text(json.dumps(models, indent=1) + "\n")
 
 
+def _store_checkpoints(source: Path, work: Path, target: Path) -> None:
+    for job, name in CHECKPOINTS.items():
+        folder = _run(source, work / job, ("run", job), "hold")
+        _keep(folder, work / name)
+        shutil.copytree(JOBS, work / name, dirs_exist_ok=True)
+        write_archive(target / name, work / name)
+
+
 def _add(commit: str) -> None:
     (FOLDER / commit).mkdir(parents=True)
     for name, paths in _ARCHIVES.items():
@@ -186,6 +196,7 @@ def _add(commit: str) -> None:
                 _store(source, Path(temporary, name), job, disturbance, FOLDER / commit / name)
         _keep(_run(source, Path(temporary, REGRESSION), ("run", "regression.yaml")), FOLDER / commit / REGRESSION)
         _store_series(source, Path(temporary, SERIES), FOLDER / commit / SERIES)
+        _store_checkpoints(source, Path(temporary), FOLDER / commit)
 
 
 if __name__ == "__main__":

@@ -46,13 +46,16 @@ def resume(run: JobRun) -> State | None:
 
 def _load_checkpoint(run: JobRun) -> tuple[Any, float] | None:
     """Return the newest state whose rounds are all in the history, and the job's running time until then."""
-    state_type = algorithm_of(run.config).state
+    algorithm = algorithm_of(run.config)
     recorded = {record.round for record in read_history(run.config.run / HISTORY_FILE)}
 
     def is_in_history(state: State) -> bool:
         return recorded.issuperset(range(state.round))
 
-    load = partial(checkpoint.load, run.config.state / CHECKPOINT, state_type, is_in_history)
+    def upgrade(stored: dict[str, Any]) -> dict[str, Any]:
+        return algorithm.upgrade(stored, run.spec.workflow)
+
+    load = partial(checkpoint.load, run.config.state / CHECKPOINT, algorithm.state, is_in_history, upgrade)
     return run.coordinator.retry_while_disk_full(load)
 
 

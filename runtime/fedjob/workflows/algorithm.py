@@ -76,6 +76,7 @@ class Algorithm(Generic[S, W]):
     pool_scores: returns the pooled metrics of a round whose results do not hold their counts of scores themselves.
     site_tables: returns the results that a site may keep of a job without a model. It takes the history, that site and
     all sites. They must reveal no more of other sites than the workflow's `fewest_sites_in_aggregate` promises.
+    upgrade: takes the fields of a checkpoint of any release, and the workflow; returns those of today's state.
     """
 
     state: type[S]
@@ -88,6 +89,7 @@ class Algorithm(Generic[S, W]):
     masked: Callable[[ServerPeers, S, W], Iterator[S]] | None = None
     pool_scores: Pool | None = None
     site_tables: Callable[[Sequence[RoundRecord], str, Sequence[str]], Sequence[Table]] | None = None
+    upgrade: Callable[[dict[str, Any], W], dict[str, Any]] = lambda stored, _: stored
 
 
 AnyAlgorithm = Algorithm[Any, Any]

@@ -14,7 +14,7 @@ import linecache
 import sys
 import traceback
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from dataclasses import MISSING, dataclass, fields, is_dataclass, replace
+from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cache, partial
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
@@ -54,28 +54,14 @@ class _NoOptions(BaseModel):
     """Options of a file that defines none."""
 
 
-@dataclass(frozen=True, init=False)
+@dataclass(frozen=True)
 class Saved:
-    """A user's State and variables as a checkpoint holds them.
-
-    fedjob_values: JSON, see `state_codec`. A checkpoint of fedjob 0.2.0 has the State's own fields instead: `earlier`.
-    """
+    """A user's State and variables as a checkpoint holds them. fedjob_values: JSON, see `state_codec`."""
 
     round: int
     model: Tree
-    fedjob_trees: tuple[Tree, ...] = ()
-    fedjob_values: Mapping[str, Any] | None = None
-
-    def __init__(self, **values: Any) -> None:
-        own = {f.name: values.pop(f.name, f.default) for f in fields(self)}
-        if own["round"] is MISSING or own["model"] is MISSING:
-            raise TypeError("round or model is missing")
-        vars(self).update(own)
-        if self.fedjob_values is None:  # packed, so that it can be saved again
-            packer = Packer({})
-            packer.pack(self.model, "")
-            packed = {"earlier": packer.pack(values, "")}
-            vars(self).update(fedjob_values=packed, fedjob_trees=tuple(packer.trees[hasattr(self.model, "layout") :]))
+    fedjob_trees: tuple[Tree, ...]
+    fedjob_values: Mapping[str, Any]
 
 
 class UserWorkflow:
@@ -190,7 +176,7 @@ class _Execution:
             before = _checked(state.model, before, peers.layouts, place)
             object.__setattr__(state, "model", before)
             saved = self._saved(state, frame, place)
-            for why in saved.fedjob_values["lost"] if saved.fedjob_values else ():
+            for why in saved.fedjob_values["lost"]:
                 server.warn("StateNotSaved", f"{self._file}: {why}; the job fails if its server restarts")
             if done == w.rounds and not saved.fedjob_trees:  # nothing runs after the last yield
                 peers.report_unused(self._file)
@@ -233,7 +219,8 @@ class _Execution:
         return Saved(round=state.round, model=state.model, fedjob_trees=trees, fedjob_values=values)
 
     def _restored(self, saved: Saved, peers: ServerPeers) -> Any:
-        values, has_tree = saved.fedjob_values or {}, hasattr(saved.model, "layout")
+        values = saved.fedjob_values
+        has_tree = hasattr(saved.model, "layout")
         if lost := values.get("lost"):
             raise JobFailed(REASON, f"{self._file}: cannot resume: {lost[0]}; keep its value in State, and {NEW_RUN}")
         self._siblings.import_again(values.get("modules", ()))
@@ -241,7 +228,7 @@ class _Execution:
         unpacker = Unpacker(self.parts, [saved.model, *saved.fedjob_trees] if has_tree else saved.fedjob_trees)
         try:
             model = unpacker.unpack(["tree", 0] if has_tree else Packer({}).pack(saved.model, "model"))
-            if "earlier" in values:
+            if "earlier" in values:  # only the arguments of State are known; see `legacy`
                 return self._state(round=saved.round, model=model, **unpacker.unpack(values["earlier"]))
             state = unpacker.unpack(values["state"])
             variables = {name: unpacker.unpack(packed) for name, packed in values["variables"]}

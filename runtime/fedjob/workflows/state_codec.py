@@ -22,7 +22,6 @@ import numpy as np
 from pydantic import BaseModel
 
 from ..tensors.tree import LazyTree, Tree, in_memory
-from .legacy import find_moved
 from .siblings import SIBLINGS
 
 _INLINE_BYTES = 1 << 16  # a larger array gets a file
@@ -242,10 +241,8 @@ class Unpacker:
         return self._trees[data].read(spec, 0, spec.count).tobytes()
 
     def _named(self, name: Sequence[str]) -> Any:
-        module, path = name
-        found = _lookup(self._names, find_moved(module), path)
-        if found is None:
-            raise NotStorable(f"it needs {path}, which the file no longer defines")
+        if (found := _lookup(self._names, *name)) is None:
+            raise NotStorable(f"it needs {name[1]}, which the file no longer defines")
         return found
 
 

@@ -1,5 +1,6 @@
 """A custom workflow that imports the job's other files and installed packages."""
 
+import json
 import sys
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from fedjob.base.failure import Failure
 from fedjob.cli.commands import app
 from fedjob.errors import JobFailed
 from fedjob.workflows.determinism import find_warnings
+from fedjob.workflows.legacy import upgrade_custom
 from fedjob.workflows.state_codec import Packer, Unpacker
 from harness.sources import ROOT
 
@@ -215,9 +217,10 @@ def test_a_custom_aggregator_cannot_bring_code_for_the_sites():
 
 
 def test_a_checkpoint_may_name_a_module_that_has_moved():
-    packed = Packer({}).pack(Failure("Lost", "gone"), "x")
-    packed[1][0] = "fedjob.failure"
-    assert Unpacker({}, []).unpack(packed) == Failure("Lost", "gone")
+    value = {"named": [Failure("Lost", "fedjob.failure")]}
+    text = json.dumps({"state": Packer({}).pack(value, "x")}).replace("fedjob.base.failure", "fedjob.failure")
+    upgraded = upgrade_custom({"fedjob_values": json.loads(text)}, None)
+    assert Unpacker({}, []).unpack(upgraded["fedjob_values"]["state"]) == value
 
 
 def test_the_guides_rule_on_whole_tensors_equals_the_median():

@@ -21,6 +21,7 @@ from fedjob.transport.objects.scratch_file import ScratchFile
 from fedjob.workflows.aggregation import combine, weighted_mean
 from fedjob.workflows.custom import UserWorkflow
 from fedjob.workflows.fedavg import State
+from fedjob.workflows.legacy import upgrade_custom
 from fedjob.workflows.state_codec import Packer, Unpacker
 from fedjob.workflows.trees import array, norm
 
@@ -164,7 +165,8 @@ def test_a_checkpoint_with_the_fields_of_the_state_loads(tmp_path):
     workflow = Custom(file="mine.py", rounds=2)
     own = UserWorkflow(workflow, HEAD + "def server(p, s, w, o): yield State(2, s.optimizer)", {})
     peers = Coordinator(["a"], frozenset(), Limits(1, 1, 1, 1, 1), tmp_path)
-    (after,) = own.server(peers, checkpoint.load(tmp_path, own.State)[0], workflow)
+    saved, _ = checkpoint.load(tmp_path, own.State, upgrade=lambda stored: upgrade_custom(stored, workflow))
+    (after,) = own.server(peers, saved, workflow)
     assert array(after.model, "w") == 7
 
 

@@ -239,7 +239,15 @@ HOSTILE: dict[str, list[Any]] = {
 @pytest.mark.parametrize("why", HOSTILE)
 def test_impossible_numbers_are_named(why: str) -> None:
     task = {"features": 1, "minCount": 3, "maxCount": 9}
-    assert {summaries.problem(task, {"rows": rows}) for rows in HOSTILE[why]} == {why}
+    remarks = [{"withheld": "TooFewValues"}]
+    assert {summaries.problem(task, {"rows": rows, "remarks": remarks}) for rows in HOSTILE[why]} == {why}
+
+
+def test_a_summary_needs_remarks_and_a_reason_for_an_empty_row() -> None:
+    task = {"features": 1, "minCount": 3, "maxCount": 9}
+    assert summaries.problem(task, {"rows": [[3, 0, 0]]}) == "expected remarks for each feature"
+    for remarks in ({}, {"withheld": "Suppressed"}):
+        assert "reason" in summaries.problem(task, {"rows": [[0, 0, 0]], "remarks": [remarks]})
 
 
 def test_law_a_hostile_site_changes_no_number_and_counts_against_the_quorum() -> None:

@@ -33,6 +33,7 @@ from . import CHECKPOINT_VERSION
 VERSION = CHECKPOINT_VERSION
 _NEWEST, _DURABLE = "checkpoint.json", "durable.json"
 _RETRY_SECONDS = 1.0  # between two syncs on a full disk
+_Upgrade = Callable[[dict[str, Any]], dict[str, Any]]
 
 log = logging.getLogger(__name__)
 
@@ -65,9 +66,15 @@ def save(
     known = (folder / _DURABLE).exists()
     if not known:  # a power cut would leave no state to fall back to
         _force(folder, [tree["file"] for tree in trees.values()], also)
-    manifest = {"version": VERSION, "runningSeconds": round(running_seconds, 3), "plain": plain, "trees": trees}
+    version = _version_of(type(state))
+    manifest = {"version": version, "runningSeconds": round(running_seconds, 3), "plain": plain, "trees": trees}
     text = json.dumps({**manifest, "check": _check(manifest)}, indent=1).encode()
     atomic_write(folder / _NEWEST, text, durable=not known)
+
+
+def _version_of(kind: type[Any]) -> int:
+    """Return the version of a state's form. A state whose fields have changed declares a higher one."""
+    return getattr(kind, "CHECKPOINT_VERSION", VERSION)
 
 
 def size_of(state: Any) -> int:
@@ -217,11 +224,13 @@ class BackgroundSync:
                 self._changed.notify_all()
 
 
-def load(folder: Path, kind: type[Any], known: Callable[[Any], bool] = lambda _: True) -> tuple[Any, float] | None:
+def load(
+    folder: Path, kind: type[Any], known: Callable[[Any], bool] = lambda _: True, upgrade: _Upgrade = dict
+) -> tuple[Any, float] | None:
     """Return the newest complete state as a `kind`, and its running seconds; None if there is none.
 
     known: whether everything else that belongs to a state exists. If a power cut has lost it, the last
-    synced state is used.
+    synced state is used. upgrade: returns the stored fields as those of today's `kind`.
     Raises StateError, naming the file, if anything is missing, truncated, altered or of another version,
     and OSError if a file cannot be written.
     """
@@ -229,7 +238,7 @@ def load(folder: Path, kind: type[Any], known: Callable[[Any], bool] = lambda _:
     if not newest.exists() and not durable.exists():
         return None
     try:
-        found = _load(newest, kind)
+        found = _load(newest, kind, upgrade)
         if known(found[0]) or not durable.exists():
             return found
         why = "the history does not have its rounds"
@@ -238,20 +247,21 @@ def load(folder: Path, kind: type[Any], known: Callable[[Any], bool] = lambda _:
             raise
         why = str(e)
     log.warning("the newest checkpoint is damaged: %s; falling back to the last one synced to disk", why)
-    found = _load(durable, kind)
+    found = _load(durable, kind, upgrade)
     atomic_write(newest, durable.read_bytes(), durable=False)  # now it is the newest
     return found
 
 
-def _load(path: Path, kind: type[Any]) -> tuple[Any, float]:
+def _load(path: Path, kind: type[Any], upgrade: _Upgrade) -> tuple[Any, float]:
     try:
         manifest = json.loads(path.read_bytes())
-        if manifest["version"] != VERSION:
-            raise StateError(f"{path}: {version_text(manifest['version'], VERSION)}")
+        if manifest["version"] not in range(VERSION, _version_of(kind) + 1):
+            raise StateError(f"{path}: {version_text(manifest['version'], _version_of(kind))}")
         if manifest.pop("check", None) != _check(manifest):
             raise StateError(f"{path}: altered: its digest does not match")
         trees = {name: open_tensor_file(path.parent / t["file"], t["digest"]) for name, t in manifest["trees"].items()}
-        return kind(**manifest["plain"], **_fields(trees)), float(manifest["runningSeconds"])
+        values = upgrade({**manifest["plain"], **_fields(trees)})
+        return kind(**values), float(manifest["runningSeconds"])
     except OSError as e:
         raise StateError(f"{path}: {e.strerror}") from e
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:

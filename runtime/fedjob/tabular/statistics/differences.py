@@ -29,7 +29,7 @@ def compare_sites(
     columns: dict[str, dict[str, Profile]] = defaultdict(dict)
     for feature in features:
         columns[feature.name] = _profile_numbers(feature, s, binned, options.min_count)
-    tables = {site: s.read_facts(site, options.min_count).table for site in s.moments}
+    tables = {site: s.read_facts(site).table for site in s.moments}
     for site, table in tables.items():
         for name, profile in _profile_categories(table, options).items():
             columns[name][site] = profile
@@ -61,8 +61,8 @@ def _profile_numbers(feature: FeatureStatistics, s: State, binned: State, min_co
                 found[site] = with_histogram(found[site], feature.histogram.edges, row)
                 if summaries.NOT_NEGATIVE in of_row.traits:
                     found[site] = replace(found[site], most_negative=min_count - 1)
-        elif remarks.withheld:
-            rows = s.read_facts(site, min_count).examples
+        elif remarks.withheld in summaries.WITHHELD:
+            rows = s.read_facts(site).examples
             found[site] = Profile(rows) if remarks.withheld == summaries.RARE else Profile(0, missing=rows)
     return found
 
@@ -92,10 +92,10 @@ def _find_copies(s: State, options: StatisticsOptions) -> list[Difference]:
 
 def _take_fingerprint(s: State, site: str, options: StatisticsOptions) -> tuple[Hashable, float]:
     """Return a site's figures, and roughly the chance that another site of its size has the same ones."""
-    facts = s.read_facts(site, options.min_count)
+    facts = s.read_facts(site)
     categorical = [at for at, feature in enumerate(options.features) if feature.categories]
     entries = [tuple(entry) for at in categorical for entry in pooling.select(facts.table, at, None).entries]
-    is_diverse = any(summaries.DIVERSE in each.get("traits", ()) for each in s.remarks.get(site, ()))
+    is_diverse = any(summaries.DIVERSE in each.get("traits", ()) for each in s.remarks[site])
 
     # A numeric column that varies counts as the least it can be: a flag with `minCount` ones in twice as many rows.
     variances = [options.min_count / 2 for _, _, squares in s.moments[site] if squares]

@@ -13,15 +13,14 @@ from functools import reduce
 from typing import Any
 
 from ...api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
-from ...base import earlier_messages
 from ...base.text.sanitize import one_line
 from ...model.task_kinds import SUMMARIZE, table
 from ...telemetry import coverage
-from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table
+from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table, to_json
 from ...workflows.peers import Message, ServerPeers
 from ..sums import tasks as sum_tasks
 from . import differences, histograms, missing, summaries
-from .state import Absent, Row, Said, SiteFacts, State
+from .state import Row, Said, SiteFacts, State
 from .summaries import Remarks
 from .table_one import answer, layout, markers
 
@@ -35,7 +34,7 @@ _WHY_BYTES = 200  # the history has a reason for each feature and site
 _WITHHELD = {
     summaries.TOO_FEW: "too few values",
     summaries.RARE: "too few values differ from the rest, so a pooled mean would be biased",
-    "Suppressed": "too few values, or too few that differ from the rest",  # an earlier release does not say which
+    summaries.SUPPRESSED: "too few values, or too few that differ from the rest",
 }
 
 
@@ -56,7 +55,6 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
         _publish(peers, features, s, start(None), o, tables)
         yield s
     if s.round < w.rounds:
-        s = replace(s, features=s.features or [feature.name for feature in numeric])  # earlier releases saved none
         features = [_pooled(peers.clients, s, feature.name, o) for feature in numeric]
         ranges = [_range(feature, s.select(feature.name)) for feature in numeric]
         binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
@@ -74,16 +72,23 @@ def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> Stat
     results = peers.ask_all(peers.clients, task, quorum=w.quorum or 1, close=w.close).all()
     rows = {}
     remarks = {}
+    facts = {}
     for result in sorted(results, key=lambda each: each.sender):
-        rows[result.sender], remarks[result.sender] = _read_result(result, meta)
-    absent = {each.site: [each.reason, one_line(each.message, _WHY_BYTES)] for each in peers.missing()}
-    return State(number + 1, rows, None, names, remarks, absent)
+        site = result.sender
+        rows[site], remarks[site], facts[site] = _read_result(result, meta)
+    absent = {each.site: to_json(_shorten(each)) for each in peers.missing()}
+    return State(number + 1, rows, None, names, remarks, facts, absent)
 
 
-def _read_result(result: Message, asked: Mapping[str, Any]) -> tuple[list[Row], list[Mapping[str, Any]]]:
-    """Return a site's rows and remarks, as a `State` has them. asked: the meta of the task."""
+def _shorten(absence: Missing) -> Missing:
+    cause = absence.cause and replace(absence.cause, message=one_line(absence.cause.message, _WHY_BYTES))
+    return replace(absence, message=one_line(absence.message, _WHY_BYTES), cause=cause)
+
+
+def _read_result(result: Message, asked: Mapping[str, Any]) -> tuple[list[Row], list[Any], dict[str, Any]]:
+    """Return a site's rows, remarks and facts, as a `State` has them. asked: the meta of the task."""
     rows = list(result.meta["rows"])
-    remarks = list(result.meta.get("remarks", [{}] * len(rows)))
+    remarks = list(result.meta["remarks"])
     counts = [sum(row) if "ranges" in asked else row[0] for row in rows]
     examples = max([int(result.num_examples or 0), *counts])
     min_count = result.meta.get(summaries.MIN_COUNT, asked["minCount"])
@@ -92,17 +97,17 @@ def _read_result(result: Message, asked: Mapping[str, Any]) -> tuple[list[Row], 
             rows[at] = [0] * len(rows[at])
             remarks[at] = {"withheld": summaries.TOO_FEW}
     facts = SiteFacts(examples, min_count, result.meta[answer.KEY] if answer.KEY in asked else {})
-    return rows, [*remarks, vars(facts)]
+    return rows, remarks, vars(facts)
 
 
 def _tabulate(peers: ServerPeers, s: State, features: Sequence[FeatureStatistics], o: StatisticsOptions) -> Table:
     """Return Table 1, and warn of the sites, rows and categories that it leaves out."""
-    facts = {site: s.read_facts(site, o.min_count) for site in s.moments}
+    facts = {site: s.read_facts(site) for site in s.moments}
     protected = {site: answer.protect(own.table, o, own.min_count) for site, own in facts.items()}
     answers = {site: protected.get(site, {}) for site in peers.clients}
     too_few = f"too few rows with a value of {o.group_by.name!r}" if o.group_by else "too few rows"
-    causes = {site: s.absent.get(site, (summaries.TOO_FEW, too_few)) for site, own in answers.items() if not own}
-    if left_out := [Missing(site, reason, message) for site, (reason, message) in causes.items()]:
+    lacking = [site for site, own in answers.items() if not own]
+    if left_out := [s.read_absence(site) or Missing(site, summaries.TOO_FEW, too_few) for site in lacking]:
         peers.warn("PartialStatistics", f"{layout.TITLE} is {coverage.without(left_out)}")
     if ungrouped := layout.describe_ungrouped(o, answers):
         peers.warn("PartialStatistics", ungrouped)
@@ -115,18 +120,15 @@ def _units(said: Said) -> set[str]:
     return {remarks.unit for row, remarks in said.values() if any(row) or remarks.withheld == summaries.RARE}
 
 
-def _left_out(sites: Sequence[str], said: Said, absent: Absent, units: set[str]) -> tuple[Missing, ...]:
+def _left_out(sites: Sequence[str], said: Said, s: State, units: set[str]) -> tuple[Missing, ...]:
     """Return the sites that a feature's figures do not describe. Values in different units are never pooled."""
     found = []
     for site in sites:
         row, remarks = said.get(site, ((), Remarks()))
         if site not in said:
-            reason, message = absent.get(site, ("NotAsked", "the job had no such site or feature then"))
-            # The checkpoint has no place for the cause: earlier releases refuse a state with a further field.
-            found.append(Missing(site, reason, message, earlier_messages.read_cause(reason, message)))
+            found.append(s.read_absence(site) or Missing(site, "NotAsked", "the job had no such site or feature then"))
         elif not any(row):
-            reason = remarks.withheld or "Suppressed"
-            found.append(Missing(site, reason, _WITHHELD[reason]))
+            found.append(Missing(site, remarks.withheld, _WITHHELD[remarks.withheld]))
         elif len(units) > 1:
             message = f"it has {remarks.unit or 'plain numbers'}, unlike other sites"
             found.append(Missing(site, summaries.UNITS_DIFFER, message))
@@ -136,9 +138,9 @@ def _left_out(sites: Sequence[str], said: Said, absent: Absent, units: set[str])
 def _pooled(sites: Sequence[str], s: State, name: str, o: StatisticsOptions) -> FeatureStatistics:
     said = s.select(name)
     units = _units(said)
-    left_out = _left_out(sites, said, s.absent, units)
+    left_out = _left_out(sites, said, s, units)
     rows = {site: row for site, (row, _) in said.items() if row[0] and len(units) == 1}
-    counts = {site: _protect_count(s.read_facts(site, o.min_count), name, row[0], o) for site, row in rows.items()}
+    counts = {site: _protect_count(s.read_facts(site), name, row[0], o) for site, row in rows.items()}
     overall = None
     biased = any(each.reason == summaries.RARE for each in left_out)
     if rows and not biased:
@@ -183,10 +185,10 @@ def _with_histogram(
     said = binned.select(feature.name)
     units = _units(said) | ({feature.unit} if feature.sites else set())
     counted = {site: (row, remarks) for site, (row, remarks) in said.items() if any(row) and len(units) == 1}
-    facts = {site: (s if site in s.moments else binned).read_facts(site, o.min_count) for site in counted}
+    facts = {site: (s if site in s.moments else binned).read_facts(site) for site in counted}
     counts = [_protect_count(facts[site], feature.name, sum(row), o) for site, (row, _) in counted.items()]
     min_count = max((each.min_count for each in facts.values()), default=0)
-    left_out = _left_out(sites, said, binned.absent, units)
+    left_out = _left_out(sites, said, binned, units)
     histogram = histograms.pool(list(counted.values()), missing.add_counts(counts), ends, o, left_out, min_count)
     return replace(feature, histogram=histogram, unit=min(units) if len(units) == 1 else feature.unit)
 

@@ -2,7 +2,7 @@
 
 A summary has a row for each feature. In the first round, a row is count, mean and sum of squared deviations. In the
 second, it is counts: below the range, in each bin, above the range, suppressed. Each count is 0 or at least `minCount`.
-Beside its rows, a summary has a `Remarks` for each feature, unless the site runs fedjob 0.2 or earlier.
+Beside its rows, a summary has a `Remarks` for each feature.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ DIVERSE = "diverse"  # a trait in the first round: no other site has these momen
 DIVERSE_VALUES = 20  # distinct ones
 MIN_COUNT = "minCount"  # in a result's meta: the site's threshold, if it is above the job's
 TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
+SUPPRESSED = "Suppressed"  # one of those two, in a checkpoint that does not say which
 UNITS_DIFFER = "UnitsDiffer"  # why the server leaves a site out
 
 
@@ -174,7 +175,7 @@ def problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
             return f"features[{at}]: expected at most {task['maxCount']} values (spec.workflow.maxExamples)"
         if not (binned or (abs(row[1]) <= LARGEST and 0 <= row[2] <= row[0] * LARGEST**2)):
             return f"features[{at}]: expected mean and variance of values within ±{LARGEST:g}"
-    return _remarks_problem(task, rows, result.get("remarks", [{}] * len(rows)))
+    return _remarks_problem(task, rows, result.get("remarks"))
 
 
 def read_remarks(said: Mapping[str, Any]) -> Remarks:
@@ -189,6 +190,8 @@ def _remarks_problem(task: Mapping[str, Any], rows: Sequence[Sequence[float]], s
         lists = isinstance(r.traits, list | tuple) and isinstance(r.marks, list | tuple)
         if not (lists and r.unit in UNITS and r.withheld in ("", *WITHHELD) and all(type(t) is str for t in r.traits)):
             return f"features[{at}]: expected a known unit, reason and traits"
+        if not (any(row) or r.withheld):
+            return f"features[{at}]: expected a reason for an empty row"
         if not all(type(n) is int and 0 <= n <= 2**53 for n in (r.missing, r.step, *r.marks)):
             return f"features[{at}]: expected whole numbers in the remarks"
         if r.marks and not ("ranges" in task and _marks_fit(row, r)):

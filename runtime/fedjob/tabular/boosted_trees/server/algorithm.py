@@ -40,7 +40,7 @@ _LEAST_BASE = 1e-5  # XGBoost bounds the base of a classifier
 class State:
     """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
 
-    survey: a `Survey` as JSON, in a file that is written once; None in checkpoints of earlier releases.
+    survey: a `Survey` as JSON, in a file that is written once; None before the first round.
     binned: its checksums. exponents: of the last trees' units.
     """
 
@@ -48,7 +48,7 @@ class State:
     model: Tree | None = None
     checksums: Mapping[str, int] = field(default_factory=dict)
     survey: Tree | None = None
-    binned: Mapping[str, int] | None = None
+    binned: Mapping[str, int] = field(default_factory=dict)
     exponents: Sequence[int] = ()
 
 
@@ -104,14 +104,14 @@ def _survey_new_rows(
     """Find the bins again if they lack some rows and every site allows it; else check them against new rows."""
     if sites.masked:  # sites and rows cannot change
         return None
-    binned = s.checksums if s.binned is None else s.binned
-    unbinned = [site for site in sites.present if sites.checksums[site] != binned.get(site)]
+    unbinned = [site for site in sites.present if sites.checksums[site] != s.binned.get(site)]
     away = (s.checksums.keys() & peers.clients) - sites.present.keys()  # these may insist on the cuts that they have
     if unbinned and not away and all(told.counts for told in sites.present.values()):
         return find_bins(sites, model, o)
     if new := [site for site in unbinned if sites.checksums[site] != s.checksums.get(site)]:
-        survey = json.loads(bytes_in(s.survey)) if s.survey else {}
-        return check_bins(sites, model, from_json(Survey, {**survey, "checksums": binned}), new, o)
+        assert s.survey is not None
+        survey = json.loads(bytes_in(s.survey))
+        return check_bins(sites, model, from_json(Survey, {**survey, "checksums": s.binned}), new, o)
     return None
 
 

@@ -26,7 +26,7 @@ from .scores import ask_totals
 
 log = logging.getLogger(__name__)
 _KEPT_SITES = 8  # the largest, whose profiles are in each checkpoint
-_REMEDY = "to find them again, resume the job with every site present and up to date"
+_REMEDY = "to find them again, resume the job with every site present"
 
 
 @dataclass(frozen=True)
