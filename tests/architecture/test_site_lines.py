@@ -37,7 +37,7 @@ EXCEPTIONS = {
     ("attempts", "%s starts again, without the results that it had"),
     ("checkpoint", "cannot sync the checkpoint to disk: %s; retrying %s"),  # at the pace of the disk
     ("checkpoint", "the newest checkpoint is damaged: %s; falling back to the last one synced to disk"),
-    ("earlier_record", "%s: damaged: %r; ignoring it"),
+    ("legacy", "%s: damaged: %r; ignoring it"),
     ("in_flight", "lost the model of %s: %s; its sites get the newest one"),  # at a start of the server
     ("journal", "cannot read which results the last round accepted: %s"),
 }

@@ -1,4 +1,4 @@
-"""What earlier releases stored or sent only as text becomes the same data as what this one writes."""
+"""What earlier releases stored only as text becomes the same data as what this one writes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,15 @@ from fedjob.base.failure import RAN_SECONDS, Failure
 from fedjob.server import hub_reporter
 from fedjob.server.rounds.task import TaskKey, TaskState, absence_facts, restore
 from fedjob.server.state.job_record import FILE, JobRecord
-from fedjob.telemetry.records import Missing, Participation, SiteStatus, from_json, to_json
+from fedjob.telemetry.records import (
+    FeatureStatistics,
+    Missing,
+    Participation,
+    RoundRecord,
+    SiteStatus,
+    from_json,
+    to_json,
+)
 
 DEATH = Failure("RestartBudgetExhausted", "KeyError: 'x' (3 restarts used up)")
 BAD_BATCH = Failure("BadBatch", "NaN: in a batch", "b")
@@ -75,8 +83,17 @@ def test_the_seconds_of_a_deadline_survive_a_restart_of_the_server(tmp_path):
     assert JobRecord(tmp_path, 1).result("").values == {RAN_SECONDS: 70}
 
 
-def test_a_server_takes_the_reason_of_a_departure_from_the_hubs_text_only_without_the_field():
+def test_sites_that_were_only_named_as_suppressed_are_left_out():
+    feature = from_json(FeatureStatistics, {"name": "age", "suppressedAt": ["b"]})
+    assert feature.left_out == (Missing("b", "Suppressed", "too few values"),)
+
+
+def test_a_round_that_was_named_after_its_last_task_is_a_training_round():
+    assert from_json(RoundRecord, {"round": 0, "kind": "Probe"}).kind == "Train"
+
+
+def test_a_server_takes_the_reason_of_a_departure_only_from_the_hubs_field():
     gone = {"a": "Evicted: the node is full"}
-    assert hub_reporter._read({"gone": gone}).gone == {"a": Failure("Evicted", "the node is full")}
     assert hub_reporter._read({"gone": gone, "goneReasons": {"a": "Refused"}}).gone["a"].reason == "Refused"
-    assert hub_reporter._read({"gone": gone, "goneReasons": {"a": 3}}).gone["a"].reason == "Evicted"
+    assert hub_reporter._read({"gone": gone}).gone == {}
+    assert hub_reporter._read({"gone": gone, "goneReasons": {"a": 3}}).gone == {}
