@@ -9,13 +9,12 @@ from pathlib import Path
 import pytest
 
 from fedjob_operator import names
-from harness import releases
 from harness.kubernetes.cluster.installation import SYSTEM
 from harness.kubernetes.cluster.job_fixture import TEAM
 from harness.kubernetes.kube import until
 from harness.machine import host
-from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY, train_locally
-from harness.machine.site import DATA, SERVICE, describe_job
+from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY
+from harness.machine.site import DATA, describe_job
 
 pytestmark = pytest.mark.timeout(900)
 CANARY = Path(host.__file__).with_name("canary.py").read_text()
@@ -139,42 +138,3 @@ def test_the_audit_log_ends_a_denied_run_when_its_script_has_exited(consortium, 
         [end] = until("the end", list_ends)
         [alive] = re.findall(r"last sign of life (\S+)", machine.read_logs(job.name))
     assert datetime.fromisoformat(end["time"]).timestamp() > float(alive)
-
-
-@pytest.mark.nightly
-def test_a_site_of_the_last_release_upgrades_under_an_approved_job(consortium, tmp_path, monkeypatch):
-    rule = {"name": "study", "images": [{"repository": IMAGE[:-2]}], "inlineCode": "Allow", "env": ["ROUND_SECONDS"]}
-    study = {"title": "Mortality", "ethicsReference": "EC 2026-117"}
-    document = describe_job("upgraded", IMAGE, STEADY, {"hospital-u": DATA}, workflow={"rounds": 2}, study=study)
-    expected = train_locally(document, tmp_path)
-    with consortium.prepare("hospital-u", "Podman", 9) as site:
-
-        def view(*words):
-            return json.loads(site.host.run("fedjob-site", "approvals", *words, "-o", "json").stdout)
-
-        old = releases.unpack("4b6c906c", site.host.folder / "release")
-        monkeypatch.setenv("PYTHONPATH", f"{old}/runtime:{old}/operator")
-        site.join(policy={"rules": [rule]})
-        assert "--history" not in site.run("approvals", "--help")
-        with consortium.submit(document) as job:
-            job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
-            digest = view(job.name)["digest"]
-            site.run("approve", job.name, "--digest", digest)
-            site.gate.let(1)
-            site.await_training(job, 1)
-
-            site.host.kill(SERVICE)
-            monkeypatch.delenv("PYTHONPATH")
-            site.start_service()
-            site.await_connection()
-            site.run("apply", "site.yaml")
-            [record] = until("the record", lambda: view("--history", "2026-117")["records"])
-            assert (record["decision"], record["digest"]) == ("Approved", digest)
-            assert view(job.name)["outbound"]["sendsErrorMessages"]
-            site.gate.let(2)
-            job.complete()
-            assert job.model() == expected
-            assert [site.count_starts(job, number) for number in (0, 1)] == [1, 1]
-        until("the hub's deletion to arrive", lambda: not view("--all")["jobs"])
-        assert view(job.name)["code"]["files"][0]["text"] == STEADY
-        assert "intact" in site.run("audit", "verify")

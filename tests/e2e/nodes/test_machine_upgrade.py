@@ -1,4 +1,4 @@
-"""A hub, a site in its own cluster and a machine site of 0.4.0 upgrade by the guides, in the middle of a job."""
+"""A hub, a site in its own cluster and a machine site of 0.5.0 upgrade by the guides, in the middle of a job."""
 
 import json
 import re
@@ -24,7 +24,7 @@ from harness.sources import ROOT
 from .conftest import NAME
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(2400)]
-OLD = "0.4.0"
+OLD = "0.5.0"
 FAR, MACHINE = remote_site.NAME, "hospital-m"
 RULE = {"name": "study", "images": [{"repository": IMAGE[:-2]}], "inlineCode": "Allow", "env": ["ROUND_SECONDS"]}
 
@@ -33,7 +33,7 @@ RULE = {"name": "study", "images": [{"repository": IMAGE[:-2]}], "inlineCode": "
 def old_archives(images, tmp_path_factory):
     """The release's images by role. The server's is also the training image."""
     return {
-        role: release_image.write(images, releases.V0_4, tmp_path_factory.mktemp(role), role, tag=OLD, is_whole=True)[1]
+        role: release_image.write(images, releases.V0_5, tmp_path_factory.mktemp(role), role, tag=OLD, is_whole=True)[1]
         for role in ("operator", "server")
     }
 
@@ -137,7 +137,7 @@ def test_the_model_keeps_its_bytes_and_no_script_restarts(hub_cluster, far, mach
     clone.mkdir()
     (clone / "charts").symlink_to(ROOT / "charts")
     (clone / "fedjob-site").symlink_to(ROOT / "charts" / "fedjob-site")
-    old = releases.unpack(releases.V0_4, machine.host.folder / "release")
+    old = releases.unpack(releases.V0_5, machine.host.folder / "release")
     monkeypatch.setenv("PYTHONPATH", f"{old}/runtime:{old}/operator")
     install_release(old, far, machine)
     assert OLD in machine.run("--version")

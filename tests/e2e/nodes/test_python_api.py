@@ -10,7 +10,7 @@ import pytest
 import fedjob
 import fedjob.cluster
 from fedjob_operator import names
-from harness import tutorial
+from harness import releases, tutorial
 from harness.kubernetes.cluster import release_image
 from harness.kubernetes.cluster.installation import SYSTEM, tracker_secret
 from harness.kubernetes.cluster.job_fixture import JOB_SECONDS, TEAM
@@ -109,8 +109,10 @@ def test_a_pod_runs_a_workflow_of_several_files_with_its_service_account(project
 
 
 @pytest.mark.nightly
-def test_the_images_of_0_4_train_track_and_serve_downloads_under_this_operator(project, cluster, hub, images, tmp_path):
-    release = "4b6c906c"
+def test_the_latest_releases_images_train_track_and_serve_downloads_under_this_operator(
+    project, cluster, hub, images, tmp_path
+):
+    release = releases.LATEST
     for role in ("runtime", "server"):
         (tmp_path / role).mkdir()
         cluster.import_image(release_image.write(images, release, tmp_path / role, role)[1])

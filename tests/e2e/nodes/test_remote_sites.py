@@ -40,7 +40,7 @@ from fedjob_operator.names import (
 )
 from harness.base_folders import read_folder, write_base
 from harness.kubernetes import pages
-from harness.kubernetes.cluster import busybox, containerd, job_fixture, private_job, release_image, remote_site, swarm
+from harness.kubernetes.cluster import busybox, containerd, job_fixture, private_job, remote_site, swarm
 from harness.kubernetes.cluster.cluster import Cluster, running
 from harness.kubernetes.cluster.images import Images
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -50,7 +50,7 @@ from harness.kubernetes.cluster.remote_faults import FAULTS, RemoteScripts, Scen
 from harness.kubernetes.cluster.remote_site import RemoteSite
 from harness.kubernetes.cluster.strangers import stranger
 from harness.kubernetes.cluster.volumes import Gate, held_by
-from harness.kubernetes.helm import ROOT, Helm
+from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 from harness.sampling import SEED
 
@@ -447,94 +447,6 @@ def test_masks_give_the_bytes_of_a_local_run_although_sites_lose_their_updates(f
         gate.let(3)
         job.complete()
         assert job.model() == expected, job.story()
-
-
-@pytest.fixture(scope="module")
-def old_image(far: RemoteSite, images: Images, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The runtime image of the last release without encryption, in both clusters. It cannot withhold messages."""
-
-    def set_last_words(level: str | None) -> None:
-        for cluster in (far.hub, far.cluster):
-            for raw in cluster.admin.list(SITE_POLICY):
-                change = {"spec": {"limits": {"exchange": {"lastWords": level}}}}
-                cluster.admin.patch(SITE_POLICY, raw["metadata"]["namespace"], "default", change)
-
-    name, archive = release_image.write(images, "20a10a60", tmp_path_factory.mktemp("old"))
-    for cluster in (far.hub, far.cluster):
-        cluster.import_image(archive)
-    set_last_words("Full")
-    yield name
-    set_last_words(None)
-
-
-@pytest.mark.nightly
-def test_the_same_search_finds_the_updates_of_an_earlier_image_and_the_job_says_so(
-    far: RemoteSite, old_image: str, fedavg: swarm.Reference
-) -> None:
-    chance, sites = random.Random(SEED), (*LOCAL, FAR)
-    election, leaders = swarm.election(sites, chance)
-    document = swarm.job("old-swarm", sites, "--stall", type="Swarm", seed=election, options={"peers": "Relay"})
-    document["spec"]["trainer"]["image"] = old_image
-    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
-        for number, leader in enumerate(leaders):
-            scripts = Scene(job, far, chance).scripts if leader == FAR else job
-            job.wait(f"to be led by {leader}", partial(scripts.printed, leader, f"leading round {number}"))
-            search.look()
-            swarm.resume(scripts, leader)
-        job.complete()
-        assert job.model() == fedavg.model, job.story()
-        assert sorted(warnings_of(job)["NotEncrypted"]["sites"]) == sorted(sites)
-    relayed = {(number, sites.index(site)) for number, leader in enumerate(leaders) for site in sites if site != leader}
-    assert search.updates >= relayed
-    assert search.sealed == set()
-
-
-@pytest.mark.nightly
-def test_an_earlier_image_is_refused_by_name_where_encryption_is_required(far: RemoteSite, old_image: str) -> None:
-    document = swarm.job("required-swarm", (LOCAL[0], FAR), type="Swarm", options={"peers": "Relay"})
-    document["spec"]["trainer"]["image"] = old_image
-    document["spec"]["privacy"] = {"peerEncryption": "Required"}
-    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
-
-        def refused() -> set[str]:
-            sites = job.raw.get("status", {}).get("sites") or ()
-            return {site["name"] for site in sites if "(peerEncryption: Required)" in json.dumps(site)}
-
-        until("both sites to name the setting", lambda: refused() == {LOCAL[0], FAR}, 120.0)
-        assert job.completed_rounds == 0
-    assert search.updates == set()
-
-
-@pytest.mark.nightly
-def test_an_earlier_image_refuses_masks_by_name(far: RemoteSite, old_image: str) -> None:
-    document = swarm.job("old-masks", (*LOCAL, FAR), type="FedAvg")
-    document["spec"]["trainer"]["image"] = old_image
-    document["spec"]["privacy"] = {"secureAggregation": "Masks"}
-    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
-
-        def refused() -> list[Any]:
-            return [site for site in job.raw.get("status", {}).get("sites") or () if "secureAggregation" in str(site)]
-
-        until("all sites to name the setting", lambda: len(refused()) == 3, 120.0)
-        assert job.completed_rounds == 0
-    assert search.updates == set()
-
-
-@pytest.mark.nightly
-@pytest.mark.usefixtures("old_image")
-def test_an_earlier_server_refuses_masks_by_name(far: RemoteSite, hub: Helm) -> None:
-    document = swarm.job("old-server", (*LOCAL, FAR), type="FedAvg")
-    document["spec"]["privacy"] = {"secureAggregation": "Masks"}
-    place = ("--namespace", SYSTEM, "--wait")
-    older = "serverImage.repository=fedjob-runtime,serverImage.tag=20a10a60"
-    hub.run("upgrade", "fedjob", str(ROOT / "charts" / "fedjob"), *place, "--reset-then-reuse-values", "--set", older)
-    try:
-        with swarm.submitted(far.hub, document) as job:
-            until("the job to fail", lambda: job.condition("Failed")[0] == "True", 180.0)
-            assert "spec.privacy" in job.condition("Failed")[2], job.story()
-            assert job.completed_rounds == 0
-    finally:
-        hub.run("rollback", "fedjob", *place)
 
 
 @pytest.mark.nightly

@@ -123,7 +123,7 @@ class World:
             "apiVersion": kind.api_version,
             "kind": kind.name,
             **(old or {}),
-            **json.loads(json.dumps(parts)),  # as the API server would return it
+            **json.loads(json.dumps(parts), parse_float=_read_number),  # as the API server would return it
             "metadata": metadata,
         }
         self.objects[place] = raw
@@ -386,6 +386,12 @@ class World:
 
     def _wrote(self, what: str) -> None:
         self.writes.append(what)
+
+
+def _read_number(text: str) -> float:
+    """Return 1 for "1.0", as JSON in Go has one form for both."""
+    number = float(text)
+    return int(number) if number.is_integer() else number
 
 
 def running() -> dict[str, Any]:

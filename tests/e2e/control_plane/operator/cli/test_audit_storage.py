@@ -7,7 +7,7 @@ import contextlib
 import gzip
 import itertools
 import json
-import os
+import lzma
 import subprocess
 import sys
 import time
@@ -35,17 +35,8 @@ from harness.kubernetes.kube import RefusedError, until
 from harness.kubernetes.replica import LONG_LEASE
 from harness.script_errors import raised
 
-# Run by release 0.3.0: prints the ConfigMap of its log after 600 SiteJobs have started.
-LARGE_LOG = """
-import json, sys
-from datetime import UTC, datetime
-from fedjob_operator.controllers.audit import news, segments, sightings
-last = segments.read(None, "operator/a/1")
-for number in range(600):
-    job = sightings.JobSighting(f"{number:036d}", {"job": f"job-{number}"}, None, {}, sightings.Runs(starts=1))
-    last = last.extended(datetime.now(UTC), news.of_job(last.recorded, job))
-json.dump(segments.manifest(sys.argv[1], last), sys.stdout)
-"""
+# The ConfigMap in which 0.3.0 has logged the start of 600 SiteJobs.
+LARGE_LOG = releases.FOLDER / releases.V0_3 / "audit-segment.json.xz"
 
 
 @pytest.fixture
@@ -237,14 +228,12 @@ def test_a_site_without_a_claim_gets_one_for_its_archive(site, admin, start_oper
 
 @pytest.mark.nightly
 def test_the_log_of_the_last_release_continues(site, admin, start_operator, kubelet, tmp_path):
-    source = releases.unpack("b6b448a9", tmp_path / "release")
+    source = releases.unpack(releases.LATEST, tmp_path / "release")
     earlier = start_operator(source=source)
     site.assign()
     kubelet.run(SERVER, 1)
     (pod,) = kubelet.run(CLIENT, 1)
     assert site.events() == ["policy Created", "decision Accepted", "start"]
-    # A policy without a status counts as new, and its stricter default would replace the client.
-    until("the status of the policy", lambda: admin.get(names.SITE_POLICY, site.namespace, "default").get("status"))
     assert earlier.stop() == 0
     start_operator()
     kubelet.end(pod, 1)
@@ -254,11 +243,10 @@ def test_the_log_of_the_last_release_continues(site, admin, start_operator, kube
 
 
 @pytest.mark.nightly
-def test_a_large_log_of_the_last_release_is_sealed_and_its_runs_end_once(site, admin, start_operator, tmp_path):
-    source = releases.unpack("b6b448a9", tmp_path / "release")
-    environment = {**os.environ, "PYTHONPATH": f"{source / 'operator'}:{source / 'runtime'}"}
-    written = subprocess.check_output([sys.executable, "-c", LARGE_LOG, site.namespace], env=environment, cwd=tmp_path)
-    admin.call("POST", CONFIG_MAP.path(site.namespace), json.loads(written))
+def test_a_large_stored_log_is_sealed_and_its_runs_end_once(site, admin, start_operator):
+    written = json.loads(lzma.decompress(LARGE_LOG.read_bytes()))
+    written["metadata"]["namespace"] = site.namespace
+    admin.call("POST", CONFIG_MAP.path(site.namespace), written)
     first = start_operator()
     until("the ends", lambda: site.events().count("end Deleted") == 600)
     first.kill()
@@ -268,7 +256,7 @@ def test_a_large_log_of_the_last_release_is_sealed_and_its_runs_end_once(site, a
     decide(admin, site.namespace, limits={"exchange": {"maxRounds": 8}})  # is queued after any repeated end
     until("the next change", lambda: site.events().count("policy Changed") == 2)
     sealed = admin.get(CONFIG_MAP, site.namespace, FIRST)
-    assert (sealed["immutable"], sealed["data"]) == (True, json.loads(written)["data"])
+    assert (sealed["immutable"], sealed["data"]) == (True, written["data"])
     assert site.events().count("end Deleted") == 600
     assert (len(site.logs().chains), verify(site.logs()).problems) == (1, ())
 
