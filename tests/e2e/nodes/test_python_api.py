@@ -138,3 +138,16 @@ def test_the_latest_releases_images_train_track_and_serve_downloads_under_this_o
     assert runs["old"].model["w"].tolist() == fedjob.run("job.yaml").model["w"].tolist()
     alone = fedjob.run("job.yaml", set={"workflow.type": "Alone"})
     assert runs["old-alone"].site_models["hospital-b"]["w"].tolist() == alone.site_models["hospital-b"]["w"].tolist()
+
+
+@pytest.mark.nightly
+def test_an_unsupported_training_image_fails_the_job_without_a_restart(project, cluster, images, tmp_path):
+    image, archive = release_image.write(images, releases.V0_4, tmp_path)
+    cluster.import_image(archive)
+    job = fedjob.cluster.connect(TEAM).submit("job.yaml", name="unsupported", set={"trainer.image": image})
+    with pytest.raises(fedjob.JobFailed, match=r"the training image has fedjob 0\.4\.0, but"):
+        job.wait(JOB_SECONDS)
+    sites = job.status().resource["status"]["sites"]
+    job.cancel()
+    assert "ImageUnsupported" in {site.get("reason") for site in sites}
+    assert {site.get("restarts", 0) for site in sites} == {0}

@@ -34,7 +34,7 @@ def outputs(seen: ObservedSite, run: int) -> dict[str, Any] | None:
     if record is None and job.finished and before.items() > place.items():
         return dict(before)  # its pod is gone
     if record is None and job.finished == "Complete":
-        record = SiteRecord(reason="ClientTooOld")
+        record = SiteRecord(reason="NoRecord")
     if record is not None and record.model_digest:
         return {**place, "modelDigest": record.model_digest}
     return {**place, "message": REASONS[record.reason]} if record and record.reason else place

@@ -161,7 +161,7 @@ class Outputs(Observer):
         if end.state != "Complete":
             self._lacks_model("JobFailed")
             return
-        why = end.no_model or ("Unavailable" if self._offered else "ServerTooOld")
+        why = end.no_model or "Unavailable"
         self._lacks_model(why if why in REASONS else "Unavailable")
         if why != "NoModel":
             log.warning("this site has no final model: %s", REASONS[self._record.reason])

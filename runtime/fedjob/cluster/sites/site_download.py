@@ -108,7 +108,7 @@ async def copy(remote: Run, asked: Request, claim: str) -> None:
         text = await _beginning(remote("file", f"{folder}/{RECORD_FILE}", 0), SIZE_BYTES + RECORD_BYTES)
     except _MissingError:
         text = b""
-    record = site_record.of_json(text[SIZE_BYTES:]) or site_record.SiteRecord(reason="ClientTooOld")
+    record = site_record.of_json(text[SIZE_BYTES:]) or site_record.SiteRecord(reason="NoRecord")
     try:
         reserve(asked.to, f"{claim}/{folder}")
         if record.model_digest:

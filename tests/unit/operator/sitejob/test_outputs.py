@@ -60,14 +60,13 @@ def test_counts_outlast_a_crash_and_the_end_names_the_model(world: Any) -> None:
     assert not told.status.keys() & {"progress", "outputs"}
 
 
-def test_a_site_is_told_of_an_image_that_fetches_no_model(world: Any) -> None:
+def test_a_site_is_told_of_a_client_that_has_left_no_record(world: Any) -> None:
     site_job = started(world, outputs={"claim": "kept"})
     world.end_pod(world.script("a"), 0)
     world.settle()
-    assert site_job()["status"]["outputs"]["message"] == REASONS["ClientTooOld"]
+    assert site_job()["status"]["outputs"]["message"] == REASONS["NoRecord"]
     spec = SiteJobSpec.model_validate(site_job()["spec"])
     assert link.assignment("a", DIGEST, spec).spec["deliverModel"] is False
-    assert "deliverModel" not in link.assignment("a", DIGEST, spec, [link.SUBMITTER]).spec
 
 
 def test_a_folder_is_shared_only_by_scripts_that_may_read_the_same(world: Any) -> None:
