@@ -9,6 +9,7 @@ from fedjob.tabular.regression.leverage import SiteRows, check_site
 from fedjob.tabular.regression.server.cells import find_small_cell
 from fedjob.tabular.regression.site.cells import count_cells
 from fedjob.tabular.regression.site.reading import read_design
+from fedjob.tabular.sums.member import Member
 from harness.masking import MASKS
 from harness.regression import SMOKING, assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
@@ -217,6 +218,14 @@ def test_a_small_cell_is_found_in_any_coding(coding, cell, family, more):
     said = fail(*recode(CODINGS[coding][0], cell, 2, family, **more), **masks)
     assert said.startswith("TooFewRows: within a category of")
     assert run(*recode(CODINGS[coding][0], cell, 3, family, **more), **masks).history[0].details.estimates
+
+
+@pytest.mark.security
+def test_a_site_cannot_turn_off_the_check_of_cells_by_answering_with_less(monkeypatch):
+    report_present = Member.report_present
+    monkeypatch.setattr(Member, "report_present", lambda *arguments, **_: report_present(*arguments))
+    coding, cells = next(iter(CODINGS.values()))
+    assert fail(*recode(coding, cells[0], 2, "Logistic")).startswith("TooFewRows: within a category of")
 
 
 @pytest.mark.parametrize("cell", ["grade == 0", "grade > 1"])

@@ -189,7 +189,7 @@ def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
 
 
 @pytest.mark.nightly
-def test_a_late_site_of_an_earlier_release_takes_part_unchecked(arriving_late, monkeypatch):
+def test_a_late_site_that_no_longer_counts_its_values_takes_part_with_a_warning(arriving_late, monkeypatch):
     monkeypatch.setattr(BoostingSite, "_are_cuts_open", lambda *_: False)
     result = arriving_late(patients(9))
     assert result.history[-1].contributors == tuple("abcd")

@@ -90,7 +90,7 @@ def summarize(
 
 def describe_empty_sites(sample: Sample, fit: Fit) -> str:
     """Return how many sites have no complete row, or "". Only pooled thresholds admit them, and masks hide which."""
-    empty = len(fit.sites) - round(sample.survey.sites_with_rows) if sample.survey else 0
+    empty = len(fit.sites) - round(sample.survey.sites_with_rows)
     return f"{empty} of the {len(fit.sites)} sites had no complete row" if empty > 0 else ""
 
 

@@ -28,8 +28,6 @@ def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: R
     """Warn of sites that differ grossly or have the same rows, and return the record; None for a single site."""
     if len(cohort.sites) < 2:
         return None
-    if sample.survey is None:
-        return Comparison(skipped="The sites' data is not compared: a site runs an earlier release of fedjob.")
     if cohort.masked:
         return comparison.publish_masked(peers, are_copies=sample.survey.copies == len(cohort.sites))
 

@@ -21,7 +21,6 @@ from .sample import Sample
 def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptions) -> None:
     """Raise JobFailed if coefficients could disclose a few rows, or would describe fewer than three sites."""
     survey = sample.survey
-    assert survey is not None
     min_count = options.strictest_count
     is_cox = options.family == "Cox"
     if is_cox and survey.events < min_count:
@@ -40,8 +39,6 @@ def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptio
 
 def check_cells(sample: Sample, options: RegressionOptions) -> None:
     """Raise JobFailed if the result would give a small cell of the outcome."""
-    if sample.survey is None:
-        return
     if terms := find_small_cell(sample.survey.cells, sample.terms, options):
         category = f"a category of {names_text([repr(term) for term in terms], 6)}"
         few = f"fewer than {options.strictest_count} rows of all sites"
@@ -51,8 +48,6 @@ def check_cells(sample: Sample, options: RegressionOptions) -> None:
 
 def explain_unsafe_covariance(cohort: Cohort, sample: Sample, options: RegressionOptions) -> str:
     """Return why the whole covariance matrix must not be published, or "". Raises BeginAgain and JobFailed."""
-    if sample.survey is None:
-        return "a site runs an earlier release of fedjob"
     if not (options.is_pooled or sample.survey.covariance_vetoes):
         return ""
     if not covariance.can_check(options.family, len(sample.terms), sample.totals.rows):

@@ -74,7 +74,7 @@ def fit_model(cohort: Cohort, sample: Sample, options: RegressionOptions) -> Fit
     uncentre = np.eye(len(terms))  # only the intercept depends on the centres
     if options.has_intercept:
         uncentre[0, 1 : 1 + len(centres)] = -centres
-    events = sample.survey.events if sample.survey else sample.totals.outcome
+    events = sample.survey.events
     return Fit(
         terms=terms,
         coefficients=uncentre @ maximum.coefficients,
@@ -93,7 +93,7 @@ def _find_first_intercept(sample: Sample, options: RegressionOptions) -> float:
     if intercept is None:
         what = f"{options.outcome} is {int(totals.outcome > 0)} in all rows"
         raise JobFailed("Separation", f"{what}, so no finite estimate exists; check how the outcome is coded")
-    if options.offset and options.family != "Poisson" and sample.survey:  # Poisson has it in its total exposure
+    if options.offset and options.family != "Poisson":  # Poisson has it in its total exposure
         intercept -= sample.survey.products[0, -1] / totals.rows
     return intercept
 
@@ -102,7 +102,7 @@ def _find_uniform_sites(
     cohort: Cohort, sample: Sample, options: RegressionOptions
 ) -> tuple[dict[str, int], float, float]:
     """Return the sites whose effect is infinite, each with its only outcome; and the sums of their rows and events."""
-    if not options.site_effects or options.family == "Linear" or sample.survey is None:
+    if not options.site_effects or options.family == "Linear":
         return {}, 0, 0
     rows, events = sample.survey.sizes.T
     is_uniform = (events == 0) | ((events == rows) & options.has_binary_outcome)

@@ -27,13 +27,13 @@ class Sample:
     """The rows of the sites that have answered the roll call.
 
     terms: names of the design's columns, without the intercept. centres: of these and of the further columns.
-    survey: None if a site's release does not know it. by_site: each site's own survey; empty under masks.
+    survey: of all sites. by_site: each site's own survey; empty under masks.
     """
 
     terms: tuple[str, ...]
     totals: Totals
     centres: Block
-    survey: Survey | None
+    survey: Survey
     by_site: Mapping[str, Survey]
 
 
@@ -47,8 +47,6 @@ def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
     centres = np.append(totals.columns / totals.rows, np.zeros(len(options.further_columns)))
     if options.family == "Linear":
         centres[len(terms)] = totals.outcome / totals.exposure
-    if not (options.is_pooled or all(TERMS in answer.meta for answer in answers.values())):
-        return Sample(terms, totals, centres, None, {})
 
     sites = cohort.sites if options.site_effects else ()
     checksum = cohort.checksums.get(ALL_SITES, 0)
