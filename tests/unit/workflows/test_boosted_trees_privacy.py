@@ -1,5 +1,6 @@
 """What the server of boosted trees can learn: under masks, and when it asks for more than the job allows."""
 
+import json
 import shutil
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from fedjob.privacy.secure_aggregation.site.secure_sum import SumMasker
 from fedjob.tabular.boosted_trees.growth import Branch, Path
 from fedjob.tabular.boosted_trees.server import algorithm as boosted_trees
 from fedjob.tabular.boosted_trees.tasks import COUNT, HISTOGRAM, LOSS, Request, Sites
+from fedjob.workflows.encodings import bytes_in
 from harness.boosting import divided, run, table
 from harness.masking import MASKS
 
@@ -116,3 +118,28 @@ def test_a_site_that_has_grown_a_tree_does_not_count_its_values_in_the_next_roun
     monkeypatch.setattr(boosted_trees, "_survey_new_rows", survey)
     with pytest.raises(fedjob.JobFailed, match=r"got 0 .*counts beyond"):
         run(SITES)
+
+
+@pytest.mark.integration
+def test_no_site_masks_a_sum_for_a_roster_that_lacks_a_nonce(monkeypatch):
+    """A stored journal may have such a roster."""
+    expected, _ = run(SITES, privacy=MASKS)
+    introduction, masked = SumMasker.introduction, SumMasker.masked
+    lacking, rosters = {"b"}, []
+
+    def introduce(masker):
+        if masker._config.site not in lacking:
+            return introduction(masker)
+        lacking.clear()
+        return masker._keyring.introduction().decode()
+
+    def mask(masker, task, *more):
+        answer = masked(masker, task, *more)
+        rosters.append(json.loads(bytes_in(task.parts[secure_sum.ROSTER])))
+        return answer
+
+    monkeypatch.setattr(SumMasker, "introduction", introduce)
+    monkeypatch.setattr(SumMasker, "masked", mask)
+    result, _ = run(SITES, privacy=MASKS)
+    assert result.file == expected.file
+    assert all(json.loads(entry).get("nonce") for roster in rosters for entry in roster.values())

@@ -4,7 +4,6 @@ import json
 import shutil
 from dataclasses import replace
 from functools import partial
-from hashlib import sha256
 
 import numpy as np
 import pandas as pd
@@ -20,12 +19,9 @@ from fedjob.client.scores import TaskScores
 from fedjob.errors import LocalProtocolError
 from fedjob.local.simulation.site import Site
 from fedjob.model.score_counts import packed, unpacked
-from fedjob.privacy.secure_aggregation import masks, secure_sum
+from fedjob.privacy.secure_aggregation import secure_sum
 from fedjob.privacy.secure_aggregation.server import scores as masked_scores
 from fedjob.privacy.secure_aggregation.site.masked_scores import MaskedScores
-from fedjob.privacy.secure_aggregation.site.secure_sum import SumMasker
-from fedjob.trust.security.sealing import derived
-from fedjob.workflows.encodings import bytes_in
 from harness.masking import MASKS
 from harness.quadratics import workflow
 from harness.sampling import rotate_steps
@@ -219,28 +215,6 @@ def test_a_new_pod_with_other_scores_reuses_no_mask_and_gets_the_server_no_secon
     assert len(first) == 4
     assert all((again != upload).all() for upload in first)
     assert "AlreadyOpened" in repeated[0]
-
-
-@pytest.mark.security
-def test_masks_cancel_with_a_site_of_an_earlier_release(monkeypatch):
-    introduction, masked = SumMasker.introduction, SumMasker.masked
-
-    def as_in_0_3(self, task, name, request, integers, **_):
-        entries = json.loads(bytes_in(task.parts["roster"]))
-        pairs = {site: self._keyring.sender(site, entry.encode()) for site, entry in entries.items()}
-        asked = json.dumps([self._config.uid, task.round, name, request, sorted(pairs)]).encode()
-        keys = json.dumps({site: pair.other.key for site, pair in pairs.items()}, sort_keys=True).encode()
-        seeds = {site: derived(pair.key, b"sum mask" + sha256(asked + keys).digest()) for site, pair in pairs.items()}
-        return masks.masked(secure_sum.part_of(integers), [seeds["c"], seeds["d"]], [seeds["a"]])
-
-    def is_earlier(masker):
-        return masker._config.site == "b"
-
-    monkeypatch.setattr(
-        SumMasker, "introduction", lambda s: s._keyring.introduction().decode() if is_earlier(s) else introduction(s)
-    )
-    monkeypatch.setattr(SumMasker, "masked", lambda s, *a, **k: (as_in_0_3 if is_earlier(s) else masked)(s, *a, **k))
-    assert_pooled(run(FedAvg(rounds=1), privacy=MASKS).history[0].metrics, START)
 
 
 def test_under_masks_a_round_without_a_site_has_no_auc_at_all():

@@ -24,7 +24,7 @@ from ..roster import read, to_json
 from ..secure_sum import ROSTER, part_of
 
 _FOLDER, _RECORD = "masking", "sums.json"
-_NONCE = "nonce"  # in an introduction; earlier releases ignore it
+_NONCE = "nonce"  # in an introduction
 _OPENED = (
     "this site has answered another request for this sum, or one of a later round, and two sums could reveal its "
     "answer. The server or another site has lost its state, or the job was changed in the middle of a round"
@@ -36,7 +36,7 @@ _OTHER_DATA = (
 
 
 class NewKey(Exception):  # noqa: N818 - the cause
-    """The roster has a key or a nonce that this site no longer has."""
+    """The roster has a key or a nonce that this site no longer has, or lacks a nonce."""
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class _Record:
     """The sums that a site has answered in its newest round.
 
     data: see `SumMasker.masked`. sums: name -> digest of its sites, its request and the answer.
-    nonce: random ID of this record; "" if an earlier release has written it.
+    nonce: random ID of this record; "" until `SumMasker.introduction` has drawn it.
     """
 
     job: str
@@ -96,29 +96,27 @@ class SumMasker:
             raise NewKey
         with self._keyring.reporting():  # with a key of its own, the server could remove a mask
             pairs = {member: self._keyring.sender(member, told.encode()) for member, told in introductions.items()}
-        nonces = {member: entry[_NONCE] for member, entry in entries.items() if _NONCE in entry}
+        nonces = {member: entry.get(_NONCE, "") for member, entry in entries.items()}
 
         asked = json.dumps([self._config.uid, task.round, name, request, sorted(pairs)]).encode()
         digests = {name: hashlib.sha256(asked + integers.tobytes()).hexdigest()}
         if pins_nonces:
             digests[f"nonces of {name}"] = hashlib.sha256(to_json(nonces)).hexdigest()
-        self._commit(task.round, digests, data, nonces.get(site))
+        self._commit(task.round, digests, data, nonces)
 
         keys = to_json({member: pair.other.key for member, pair in pairs.items()})
-        seeds = {}
-        for member, pair in pairs.items():
-            # A site of an earlier release has no nonce, and derives the seed without any.
-            context = asked + keys + (to_json(nonces) if member in nonces else b"")
-            seeds[member] = derived(pair.key, b"sum mask" + hashlib.sha256(context).digest())
+        context = hashlib.sha256(asked + keys + to_json(nonces)).digest()
+        seeds = {member: derived(pair.key, b"sum mask" + context) for member, pair in pairs.items()}
         added = [seed for member, seed in seeds.items() if member > site]
         subtracted = [seed for member, seed in seeds.items() if member < site]
         return masks.masked(part_of(integers), added, subtracted)
 
-    def _commit(self, number: int, digests: Mapping[str, str], data: str, nonce: str | None) -> None:
+    def _commit(self, number: int, digests: Mapping[str, str], data: str, nonces: Mapping[str, str]) -> None:
         """Record a sum. Only the very same one may be repeated: a mask must never hide two different answers."""
         with locked(self._folder):
             last = self._read()
-            if not last.nonce or nonce != last.nonce:
+            # A roster from a stored journal may lack nonces; a new roll call brings them.
+            if not all(nonces.values()) or nonces[self._config.site] != last.nonce:
                 raise NewKey
             if last.sums and last.data != data:
                 self._refuse("DataChanged", _OTHER_DATA)
