@@ -1858,8 +1858,8 @@ spec:
                 type: object
                 properties:
                   peerEncryption:
-                    description: 'End-to-end encryption of messages between sites. Preferred: encrypted unless a site or the server runs an earlier
-                      release, which causes the warning NotEncrypted. Required: never unencrypted.'
+                    description: Messages between sites are always end-to-end encrypted. Required also rejects a workflow whose server reads what
+                      each site sends.
                     type: string
                     enum:
                     - Preferred

@@ -197,8 +197,8 @@ spec:
                         - Withhold
                         default: Send
                       peerEncryption:
-                        description: 'End-to-end encryption of messages between sites. Required: the client exchanges nothing with other sites
-                          unencrypted, and workflows whose server hands on single models are refused.'
+                        description: Messages between sites are always end-to-end encrypted. Required also rejects workflows whose server reads
+                          the single models that it hands on.
                         type: string
                         enum:
                         - Preferred
@@ -366,8 +366,8 @@ spec:
                         - Withhold
                         default: Send
                       peerEncryption:
-                        description: 'End-to-end encryption of messages between sites. Required: the client exchanges nothing with other sites
-                          unencrypted, and workflows whose server hands on single models are refused.'
+                        description: Messages between sites are always end-to-end encrypted. Required also rejects workflows whose server reads
+                          the single models that it hands on.
                         type: string
                         enum:
                         - Preferred

@@ -25,7 +25,6 @@ from fedjob.client.client import Client
 from fedjob.client.peers.peer_link import PeerLink
 from fedjob.errors import NotAdmitted, TransportError
 from fedjob.local.child import AGGREGATOR, SERVER
-from fedjob.model.held import Held
 from fedjob.transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
 from fedjob.transport.wire import frames
 from fedjob.transport.wire import wire_pb2 as wire
@@ -33,7 +32,6 @@ from fedjob.transport.wire.channel import Channel, hello
 from fedjob.transport.wire.status import PermissionDenied
 from fedjob.trust.security import certificates
 from fedjob.trust.security.tls import server_context
-from harness.peer_files import downloaded
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]
 
@@ -248,12 +246,12 @@ def test_peers_serve_a_revoked_site_nothing_and_go_on_without_it(host, hub, stac
     link = PeerLink(settings, lambda: certificates.read(settings.tls))
     file = next((hosted.settings("top").work / "held").glob("[0-9a-f]*"))
 
-    held = Held(file.name, file.stat().st_size)
-    assert downloaded(link, addresses["top"], held)
+    whole = Range(0, 0, file.stat().st_size)
+    assert list(link.download(addresses["top"], file.name, whole, "challenge"))
     hub.revoked = ["c"]
     until(lambda: len(hosted.history) == 2)
     with pytest.raises(PermissionDenied, match="revoked site c"):
-        downloaded(link, addresses["top"], held)
+        list(link.download(addresses["top"], file.name, whole, "challenge"))
     checked.set()
     assert [other.result(60) for other in others] == [None, None]
     for client in clients.values():

@@ -15,7 +15,7 @@ from typing_extensions import override
 
 from ..api.limits import SITE_WARNINGS
 from ..base.files import atomic_write
-from ..telemetry.warnings import NOT_ENCRYPTED, Text, bounded, checked
+from ..telemetry.warnings import Text, bounded, checked
 from ..transport.wire import wire_pb2 as wire
 from .observer import Observer
 
@@ -61,9 +61,7 @@ class SiteWarnings(Observer):
         with self._lock:
             if text in self._passed:
                 return
-            # The audit log must get a fallback, however many warnings came before.
-            if text[0] != NOT_ENCRYPTED or any(reason == NOT_ENCRYPTED for reason, _ in self._passed):
-                text = bounded(text, len(self._passed), SITE_WARNINGS.value)
+            text = bounded(text, len(self._passed), SITE_WARNINGS.value)
             if text in self._passed:
                 return
             self._passed.add(text)

@@ -12,7 +12,6 @@ from .records import JobWarning
 
 REASON = re.compile("[A-Z][A-Za-z0-9]{0,63}")
 TOO_MANY = "TooManyWarnings", "further warnings are in the log only"
-NOT_ENCRYPTED = "NotEncrypted"  # of messages between sites; the server and the sites give it
 TRAINED_AGAIN = "TrainedAgain"  # under differential privacy: the site has spent more than its rounds show
 MODEL_NOT_LOADED = "ModelNotLoaded"  # a site's results do not come from the global model
 Text = tuple[str, str]  # reason, message

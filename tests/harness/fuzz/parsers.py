@@ -283,8 +283,8 @@ def _output_files(data: bytes) -> object:
 
 
 def _origin(data: bytes) -> object:
-    found = {"a": origin.origin_of(LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None))}
-    return origin.objection(found, "Train", 0, "") or origin.objection_to_mean(found, {"a": 1.0}, "Examples", 1)
+    found = origin.origin_of(LazyTree(Layout((), origin=data.decode("utf-8", "replace")), None))
+    return found and origin.objection_to_mean({"a": found}, {"a": 1.0}, "Examples", 1)
 
 
 def _line(record: object) -> bytes:

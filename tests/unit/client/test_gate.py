@@ -453,7 +453,6 @@ def test_the_audit_log_has_what_left_in_each_round(job):
             fedjob.log("loss", 1, step=step)
         for number in range(20):
             fedjob.client.joined().warn("Odd", f"{SECRET} {number}")
-        fedjob.client.joined().warn("NotEncrypted", "site b runs an earlier release")
         return echo(got)
 
     job.settings["a"] = {"withhold_words": True}
@@ -464,7 +463,6 @@ def test_the_audit_log_has_what_left_in_each_round(job):
     assert left == [(t, *each) for t in (0, 1) for each in (("LoggedValue", 1), ("Update", 1), ("LoggedValue", 4))]
     assert (job.audit[0]["event"], job.audit[-1]["event"]) == ("start", "end")
     assert all(re.fullmatch("[0-9a-f]{64}", e["digest"]) for e in job.audit if e.get("purpose") == "Update")
-    assert [e["message"] for e in job.audit if e.get("reason") == "NotEncrypted"] == ["site b runs an earlier release"]
     assert SECRET not in json.dumps(job.audit)
 
 

@@ -23,6 +23,7 @@ from fedjob.model.held import Held
 from fedjob.telemetry.counters import ClientCounters
 from fedjob.tensors.tree import in_memory
 from fedjob.trust.security import certificates, spiffe
+from fedjob.trust.security.sealing import sealed_size
 from harness.drifting import START, THREE
 from harness.peer_files import downloaded, serving
 
@@ -51,7 +52,8 @@ def test_both_sites_count_the_bytes_of_a_direct_download(tmp_path: Path) -> None
     file = files.add(in_memory({"w": np.arange(300_000, dtype=np.float32)}))
     with closing(PeerLink(config, lambda: a, sender)) as link:
         downloaded(PeerLink(config, lambda: b, receiver), link.listen(serving(files)), Held(file.digest, file.size))
-    assert (sender.bytes_up, sender.bytes_down, receiver.bytes_up, receiver.bytes_down) == (file.size, 0, 0, file.size)
+    size = sealed_size(file.size)
+    assert (sender.bytes_up, sender.bytes_down, receiver.bytes_up, receiver.bytes_down) == (size, 0, 0, size)
 
 
 @pytest.mark.parametrize("peers", ["Direct", "Relay"])

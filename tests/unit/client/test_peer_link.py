@@ -35,7 +35,7 @@ from fedjob.transport.wire.status import Gone
 from fedjob.trust.security import cards, certificates, spiffe
 from fedjob.trust.security.sealing import sealed_size
 from fedjob.workflows.validation import check_held
-from harness.peer_files import downloaded, serving
+from harness.peer_files import RECEIVING, downloaded, serving
 
 LIFE: dict[str, Any] = {"now": datetime.now(UTC), "lifetime": timedelta(days=1)}
 OURS, FOREIGN = (certificates.create_authority("job", **LIFE) for _ in range(2))
@@ -92,19 +92,17 @@ def test_an_encrypted_download_resumes_and_fetches_no_chunk_twice(tmp_path, monk
 
 @pytest.mark.security
 @pytest.mark.parametrize(
-    ("chunks", "encrypted", "says"),
+    ("chunks", "says"),
     [
-        (lambda _: (), True, "Truncated: chunk 0"),
-        (lambda _: (), False, "ended the file after 0"),
-        (lambda sent: (replace(each, data=bytes(len(each.data))) for each in sent), False, "arrived damaged"),
+        (lambda _: (), "Truncated: chunk 0"),
+        (lambda sent: (replace(each, data=bytes(len(each.data))) for each in sent), "Altered: chunk 0"),
     ],
 )
-def test_a_download_that_is_empty_or_damaged_ends(served, chunks, encrypted, says, monkeypatch) -> None:
-    fetch, card = peer.fetch, cards.unsigned("a", "job", bytes(32))
+def test_a_download_that_is_empty_or_damaged_ends(served, chunks, says, monkeypatch) -> None:
+    fetch = peer.fetch
     monkeypatch.setattr(peer, "fetch", lambda *arguments: chunks(fetch(*arguments)))
-    pair = Pair(bytes(32), card, card) if encrypted else None
-    with pytest.raises((PeerFailed, TransportError), match=says):
-        list(peer_link.download(PeerLink(CONFIG, lambda: B), *served, pair))
+    with pytest.raises(PeerFailed, match=says):
+        download(*served)
 
 
 def keyring_of_b(inbox: Inbox) -> Keyring:
@@ -246,7 +244,7 @@ def test_a_download_ends_when_its_site_is_revoked(tmp_path: Path) -> None:
         pytest.raises(TransportError, match="revoked"),
     ):
         download(link.listen(serving(files)), Held(file.digest, file.size))
-    assert counters.bytes_up == 1 << 20
+    assert counters.bytes_up == sealed_size(1 << 20)
 
 
 @pytest.mark.security
@@ -262,13 +260,14 @@ def test_a_site_takes_no_file_and_no_packet_from_a_revoked_one(served: Served, t
             inbox.take(revoke, 1)
         return inbox.admits(site)
 
-    link, keyring = PeerLink(CONFIG, lambda: B, counters), SimpleNamespace(pair=lambda _: None, reporting=nullcontext)
+    link = PeerLink(CONFIG, lambda: B, counters)
+    keyring = SimpleNamespace(pair=lambda _: RECEIVING, reporting=nullcontext)
     downloads = PeerDownloads(HeldFiles(tmp_path), link, keyring, SimpleNamespace(admits=admits), relays=True)
     peers = SimpleNamespace(me="b", round=0, ask=lambda *_: SimpleNamespace(meta=address))
     for _ in ("during the download", "before it"):
         with pytest.raises(PeerFailed, match="revoked"):
             downloads.get(held.at("a"), peers)
-    assert (counters.bytes_down, list(tmp_path.iterdir())) == (1 << 20, [])
+    assert (counters.bytes_down, list(tmp_path.iterdir())) == (sealed_size(1 << 20), [])
     with pytest.raises(PeerFailed, match="revoked"):
         downloads.post("a", [wire.Packet()], peers)
     inbox.deliver(wire.Packet(site="a"), relayed=False)

@@ -58,7 +58,7 @@ def configure(monkeypatch, sites="abc", **fields):
 
 
 def withhold_cards(monkeypatch, *sites):
-    """Let the server say that these sites cannot encrypt, and tell them the same of all others."""
+    """Let the server strip the keys of these sites, and of all others from what it tells them."""
     connect = KeyCards.connect
 
     def lying(self, site, introduction, push, expected):
@@ -85,29 +85,25 @@ def uploads(monkeypatch):
     return seen
 
 
-@pytest.mark.parametrize("encrypted", [True, False])
 @pytest.mark.parametrize("kind", [Swarm, Gossip, PeerCyclic, PeerCrossSiteEvaluation])
-def test_the_server_reads_a_relayed_model_only_after_a_recorded_fallback(kind, encrypted, uploads, monkeypatch):
-    if not encrypted:
-        withhold_cards(monkeypatch, "a")
+def test_the_server_cannot_read_a_relayed_model(kind, uploads):
     start, sites = {"w": np.zeros(len(SECRET) + 1, np.float32)}, {"a": secretive(1), "b": secretive(2)}
     result = testing.run(job(kind, publish=False, evaluate=True), start, sites)
     assert result.history[-1].metrics == {"w": 1.0}
-    assert (SECRET.tobytes() not in uploads) == encrypted
-    assert [(w.reason, w.sites) for w in result.warnings] == ([] if encrypted else [("NotEncrypted", ("a", "b"))])
+    assert SECRET.tobytes() not in uploads
+    assert not result.warnings
 
 
 @pytest.mark.parametrize("peers", ["Relay", "Direct"])
-def test_a_site_that_requires_encryption_neither_gives_nor_takes_plaintext(peers, uploads, monkeypatch, caplog):
+def test_a_server_that_strips_keys_gets_no_plaintext(peers, uploads, monkeypatch, caplog):
     def marked(model):
         return FLModel(params={**model.params, "w": SECRET[:5]})
 
-    configure(monkeypatch, "a", require_encryption=True)
     withhold_cards(monkeypatch, "a")
     with pytest.raises(JobFailed, match="QuorumNotMet"):
         testing.run(job(peers=peers, quorum=2), START, {"a": marked, "b": THREE["b"]})
     assert SECRET[:5].tobytes() not in uploads
-    assert "site a: EncryptionRequired: refused b" in caplog.text
+    assert "site a: UntrustedKey: refused b" in caplog.text
 
 
 def flipped(record):
@@ -187,7 +183,7 @@ def over_wire(tmp_path, monkeypatch, *, pinned, signer="b", terms="same", site="
         (config.tls / cards.KEY_FILE).write_bytes(private)
         (config.tls / cards.CARD_FILE).write_text(card.to_json())
         pins = [PeerKey(site=site, fingerprint=cards.fingerprint(SITE_KEYS["b"].public_key()))]
-        update = {"peer_keys": tuple(pins), "require_encryption": True} if pinned and name == "a" else {}
+        update = {"peer_keys": tuple(pins)} if pinned and name == "a" else {}
         return config.model_copy(update=update)
 
     monkeypatch.setattr(conftest, "site_config", site_config)
@@ -309,7 +305,7 @@ def attack(monkeypatch, workflow, attempt, sites=THREE):
         (as_a_relay, "only another site"),
         (alone, "a allows no mean of fewer than 3 sites"),
         (three_times, "the file for b is not its update"),
-        (with_seeded_updates, "a allows no mean of fewer than 3 sites"),
+        (with_seeded_updates, "the file for b is not its update"),
         (by_weights, "the server gives a the weight 1.0, expected 10.0"),
         (as_submitted, "no model that a site has submitted"),
     ],
@@ -326,10 +322,8 @@ def test_a_leader_keeps_to_the_quorum_of_the_job(workflow, monkeypatch):
         attack(monkeypatch, workflow, alone)
 
 
-@pytest.mark.parametrize(("site", "says"), [("a", "the file for b is not its update"), ("b", "EncryptionRequired")])
-def test_under_required_encryption_no_file_of_the_server_counts_as_an_update(site, says, monkeypatch):
-    configure(monkeypatch, site, require_encryption=True)
-    with pytest.raises(PeerFailed, match=says):
+def test_no_file_of_the_server_counts_as_an_update(monkeypatch):
+    with pytest.raises(PeerFailed, match="the file for b is not its update"):
         attack(monkeypatch, job(quorum=3), with_seeded_updates)
 
 

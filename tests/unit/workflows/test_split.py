@@ -19,7 +19,6 @@ from fedjob.api.config import ServerConfig
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
 from fedjob.base.failure import Failure
-from fedjob.client.link.inbox import Inbox
 from fedjob.errors import ConfigError
 from fedjob.server import final_model
 from fedjob.server.rounds.site_events import SiteEvents
@@ -154,7 +153,8 @@ def test_law_splitfed_interleaves_the_batches_and_averages_the_bottoms(weighting
 @pytest.fixture
 def unencrypted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let packets show what their receiver reads."""
-    monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+    for name in ("seal", "unseal"):
+        monkeypatch.setattr(f"fedjob.client.peers.crossing.{name}", lambda _key, _route, data: bytes(data))
 
 
 @pytest.mark.security
@@ -185,8 +185,8 @@ def test_a_batch_that_the_server_has_tampered_with_is_refused(reason: str, monke
 
 
 @pytest.mark.security
-def test_a_top_that_requires_encryption_trains_on_no_plain_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    made, forward, seen = testing._site_config, SiteEvents.forward, []
+def test_a_top_trains_on_no_plain_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    forward, seen = SiteEvents.forward, []
 
     def forge(events: SiteEvents, name: str, packet: Packet) -> None:
         if name == "a" and packet.data:
@@ -201,7 +201,6 @@ def test_a_top_that_requires_encryption_trains_on_no_plain_batch(monkeypatch: py
         raise testing.Decline("enough")
 
     monkeypatch.setattr(SiteEvents, "forward", forge)
-    monkeypatch.setattr(testing, "_site_config", lambda *a: made(*a).model_copy(update={"require_encryption": True}))
     with pytest.raises(JobFailed):
         run(scripts={"top": watching}, peers="Relay", common={"rounds": 1, "quorum": 3})
     assert not seen

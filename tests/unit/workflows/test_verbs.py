@@ -361,28 +361,24 @@ def tells(model: FLModel) -> FLModel:
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("encrypted", [True, False])
-def test_the_server_reads_neither_task_nor_result(encrypted, at_the_server, monkeypatch, caplog) -> None:
-    if not encrypted:
-        monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
+def test_the_server_reads_neither_task_nor_result(at_the_server, monkeypatch) -> None:
     assert led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells}) == {"read": 1.0}
-    assert at_the_server.count(SECRET.encode()) == (0 if encrypted else 5)
-    assert ("site a: NotEncrypted" in caplog.text) != encrypted
+    assert SECRET.encode() not in at_the_server
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("requires", "ab")
-def test_a_site_that_requires_encryption_sends_and_takes_no_plain_task(requires, at_the_server, monkeypatch) -> None:
-    made = testing._site_config
-    monkeypatch.setattr(
-        testing,
-        "_site_config",
-        lambda c, site: made(c, site).model_copy(update={"require_encryption": site == requires}),
-    )
+def test_a_server_that_strips_keys_gets_no_plain_task(at_the_server, monkeypatch) -> None:
     monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
-    with pytest.raises(PeerFailed, match="EncryptionRequired"):
+    with pytest.raises(PeerFailed, match="UntrustedKey"):
         led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells})
-    assert at_the_server.count(SECRET.encode()) == (0 if requires == "a" else 2)
+    assert SECRET.encode() not in at_the_server
+
+
+@pytest.mark.security
+def test_a_site_takes_no_plain_task(monkeypatch) -> None:
+    monkeypatch.setattr(SealedConnection, "_send_task", lambda layer, *task: layer._inner.submit(*task))
+    with pytest.raises(PeerFailed, match="its message is not encrypted"):
+        led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": tells})
 
 
 @pytest.mark.security
@@ -455,13 +451,13 @@ def test_a_result_stays_encrypted_if_the_server_withdraws_the_key_after_the_task
         monkeypatch.setattr(Inbox, "introduction", lambda *_: b"")
         return tells(model)
 
-    with pytest.raises(PeerFailed, match="its key is withdrawn"):
+    with pytest.raises(PeerFailed, match="UntrustedKey"):
         led_by(testing.run, monkeypatch, asks_b, {"a": declines, "b": withdrawing})
     assert SECRET.encode() not in at_the_server
 
 
 @pytest.mark.security
-@pytest.mark.parametrize(("introduction", "says"), [(b"{}", "UntrustedKey"), (b"", "EncryptionRequired")])
+@pytest.mark.parametrize(("introduction", "says"), [(b"{}", "UntrustedKey"), (b"", "UntrustedKey"), (None, "PeerLost")])
 def test_a_tree_is_sealed_for_all_of_its_receivers_or_not_at_all(introduction, says, monkeypatch) -> None:
     known = Inbox.introduction
     monkeypatch.setattr(Inbox, "introduction", lambda inbox, site: introduction if site == "c" else known(inbox, site))

@@ -145,8 +145,8 @@ class ExchangeLimits(Part):
     )
     peer_encryption: PeerEncryption = Field(
         default="Preferred",
-        description="End-to-end encryption of messages between sites. Required: the client exchanges nothing with "
-        "other sites unencrypted, and workflows whose server hands on single models are refused.",
+        description="Messages between sites are always end-to-end encrypted. Required also rejects workflows "
+        "whose server reads the single models that it hands on.",
     )
     secure_aggregation: Literal["Optional", "Required"] = Field(
         default="Optional",

@@ -75,8 +75,8 @@ class Privacy(Part):
 
     peer_encryption: PeerEncryption = Field(
         default="Preferred",
-        description="End-to-end encryption of messages between sites. Preferred: encrypted unless a site or the server "
-        "runs an earlier release, which causes the warning NotEncrypted. Required: never unencrypted.",
+        description="Messages between sites are always end-to-end encrypted. Required also rejects a workflow "
+        "whose server reads what each site sends.",
     )
     metrics: Metrics | None = Field(
         default=None,

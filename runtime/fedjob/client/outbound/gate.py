@@ -21,7 +21,6 @@ from ...api.v1alpha1.job import SERVER_NAME
 from ...base.failure import Failure
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
 from ...model.description import unpacked
-from ...telemetry.warnings import NOT_ENCRYPTED
 from ...transport.objects.chunks import whole_digest
 from ...transport.wire import declines
 from ...transport.wire import wire_pb2 as wire
@@ -196,8 +195,7 @@ class Gate(Layer):
         return wire.Verdict(reason=NOT_ALLOWED, message=why)
 
     def _warn(self, warning: wire.SiteWarning) -> None:
-        text = warning.message if warning.reason == NOT_ENCRYPTED else None  # others may quote data
-        self._audit.record("warning", round=self.counters.round, reason=warning.reason, message=text)
+        self._audit.record("warning", round=self.counters.round, reason=warning.reason)  # its text may quote data
         if self._config.only_noised:
             if warning.reason not in withheld.WARNINGS_UNDER_NOISE:
                 return

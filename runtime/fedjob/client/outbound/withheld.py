@@ -38,11 +38,11 @@ NOT_ANSWERED = (
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 _UNTRUSTED = frozenset({
-    "Altered", "EncryptionRequired", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
+    "Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
 })  # fmt: skip
 WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
-    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotEncrypted", "NotPrivate",
+    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotPrivate",
     "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
     "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask", "TaskNotAnswered", "TokenizersDiffer",
@@ -56,7 +56,7 @@ _FIXED_WARNINGS = {
     "ModelNotLoaded": NOT_LOADED,
     "TaskNotAnswered": NOT_ANSWERED,
 }
-WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "NotEncrypted", "StateUnwritable"], UNDER_NOISE) | {
+WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "StateUnwritable"], UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
     "tensor a float if it must be trained",

@@ -15,7 +15,7 @@ from ...tensors.precision import wire_form
 from ...tensors.safetensors import Decoder
 from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
 from ...transport.wire import wire_pb2 as wire
-from ...trust.security.sealing import Untrusted, is_sealed, seal, unseal
+from ...trust.security.sealing import Untrusted, seal, unseal
 from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message
 from ..link.inbox import Inbox
@@ -49,8 +49,8 @@ class Crossing:
         self._listen(0.0)  # or a request from before would have this message sent twice
         check_size(len(message))
         with self._because_of(site):
-            if pair := self._keyring.pair(site):
-                message = seal(*pair.outgoing(*self._subject(self._dialogues[site].sent)), message)
+            pair = self._keyring.pair(site)
+            message = seal(*pair.outgoing(*self._subject(self._dialogues[site].sent)), message)
             self._line.release(Purpose.ACTIVATIONS, site, self._task.key.round, "", encoder.layout.size)
         self._post(site, self._dialogues[site].say(message))
 
@@ -70,11 +70,8 @@ class Crossing:
             if site in self._listen(min(heard + _SILENCE_SECONDS, until) - now):
                 heard = self._line.now()
         with self._because_of(site):
-            if not is_sealed(message):
-                self._keyring.allow_plaintext(site)
-            elif pair := self._keyring.pair(site):
-                return _decoded(unseal(*pair.incoming(*self._subject(dialogue.received - 1)), message))
-            return _decoded(bytes(message))
+            pair = self._keyring.pair(site)
+            return _decoded(unseal(*pair.incoming(*self._subject(dialogue.received - 1)), message))
 
     def _subject(self, number: int) -> tuple[str | int, ...]:
         return "batch", self._task.key.kind, self._task.key.round, self._term, number

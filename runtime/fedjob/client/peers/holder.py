@@ -110,13 +110,13 @@ class Holder(Layer):
         return tree
 
     def objection(self, task: peers.Message, sites: Collection[str]) -> str:
-        """See `Holdings.objection`. Raises Untrusted."""
-        origins = {site: origin_of(self._files.peek(task.held[site].digest)) for site in sites}
-        if why := origin.objection(origins, TRAIN.name, task.round, task.held[MODEL].digest):
-            return why
-        with self._keyring.reporting():
-            for site in (site for site in sites if origins[site] is None):  # of an earlier release, or of the server
-                self._keyring.allow_plaintext(site)
+        """See `Holdings.objection`."""
+        origins = {}
+        for site in sites:
+            found = origin_of(self._files.peek(task.held[site].digest))
+            if found is None or not found.is_result_of(site, TRAIN.name, task.round, task.held[MODEL].digest):
+                return f"the file for {site} is not its update of this model in round {task.round + 1}"
+            origins[site] = found
         if not self._config.traits.averages_updates:  # the workflow hands on the models of single sites
             return ""
         return origin.objection_to_mean(origins, task.meta, self._options["weighting"], self._least_updates())
@@ -221,7 +221,7 @@ class Holder(Layer):
         if key.kind == OFFER.name:
             tree = model_buffers.marked(tree, config.buffers)
         else:
-            conditions = header.num_examples, config.min_sites, config.require_encryption
+            conditions = header.num_examples, config.min_sites
             tree = origin.marked(tree, Origin(config.site, key.kind, key.round, self._base, *conditions))
         file = self._files.add(tree)
         return Held(file.digest, file.size)

@@ -102,7 +102,7 @@ def verified(
 
 def _against_pins(card: Card, own: Card, config: SiteConfig) -> str:
     if not (signer := card.signed_by()):
-        return "no site key has signed its key card, which peers.keys of the SitePolicy requires; upgrade its operator"
+        return "no site key has signed its key card, which peers.keys of the SitePolicy requires; see its condition SiteKeyReady"
     if not any((pin.site, pin.fingerprint) == (card.site, signer) for pin in config.peer_keys):
         return f"its site key {signer} is not pinned in peers.keys of the SitePolicy"
     if not own.signer:

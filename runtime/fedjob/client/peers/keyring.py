@@ -1,4 +1,4 @@
-"""The keys that a site shares with the others, and its decision whether to do without encryption."""
+"""The keys that a site shares with the others, with which it encrypts every message to them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from ...api.config import SiteConfig
 from ...api.limits import CARD_WAIT_SECONDS
 from ...errors import PeerFailed, ReceiveTimeout
-from ...telemetry.warnings import NOT_ENCRYPTED
 from ...trust.security.cards import Card
 from ...trust.security.certificates import Credentials
 from ...trust.security.sealing import Route, Untrusted, pair_key
@@ -22,11 +21,6 @@ if TYPE_CHECKING:
     from .site_peers import Messaging
 
 _RETURN_SECONDS = 10.0  # for a site to connect to a restarted server
-_FALLBACK = (
-    "messages between sites are not end-to-end encrypted, as another site or the server runs an earlier release; "
-    "upgrade its image, or forbid this with spec.privacy.peerEncryption: Required"
-)
-_REQUIRED = "it or the server runs an earlier release without end-to-end encryption, which this job or site requires"
 
 
 @dataclass(frozen=True)
@@ -73,19 +67,13 @@ class Keyring:
         """Return this site's introduction."""
         return self._own.introduction(self._credentials())
 
-    def pair(self, site: str) -> Pair | None:
-        """Return the pair with a site that has connected; None if messages may and must travel unencrypted.
-
-        Raises PeerFailed.
-        """
+    def pair(self, site: str) -> Pair:
+        """Return the pair with a site that has connected. Raises PeerFailed."""
         if (introduction := self._known([site], _RETURN_SECONDS).get(site)) is None:
             raise PeerFailed(site, "PeerLost", "its key is unknown, as it has not connected")
-        if introduction:
-            return self._introduced(site, introduction)
-        self.allow_plaintext(site)
-        return None
+        return self._introduced(site, introduction)
 
-    def pairs(self, sites: Sequence[str]) -> tuple[dict[str, Pair | None], dict[str, Untrusted]]:
+    def pairs(self, sites: Sequence[str]) -> tuple[dict[str, Pair], dict[str, Untrusted]]:
         """Return what `pair` returns, and what it refuses. Sites that have never connected are in neither.
 
         Waits for those until the server gives them up.
@@ -129,12 +117,6 @@ class Keyring:
         pair = Pair(pair_key(self._own.private, card), self._own.card, card)
         self._pairs[site] = introduction, pair
         return pair
-
-    def allow_plaintext(self, site: str) -> None:
-        """Record that a message from or to a site is not encrypted. Raises Untrusted if it has to be."""
-        if self._config.require_encryption:
-            raise Untrusted(site, "EncryptionRequired", _REQUIRED)
-        self._warn(NOT_ENCRYPTED, _FALLBACK)
 
     @contextmanager
     def reporting(self) -> Iterator[None]:

@@ -150,12 +150,9 @@ class PeerDownloads:
             except Gone:
                 continue  # the server has restarted
             self._check(site)
-            if pair := self._keyring.pair(site):
-                chunks = sealed_files.opened(sent, sealed_files.opener(pair, held, challenge), site)
-                return self._count(site, self._files.receive(held.digest, chunks), True)
-            if sent.layout.size != held.size or (file := self._files.add(sent)).digest != held.digest:
-                raise CodecError("it sent another file")
-            return self._count(site, file, True)
+            opener = sealed_files.opener(self._keyring.pair(site), held, challenge)
+            chunks = sealed_files.opened(sent, opener, site)
+            return self._count(site, self._files.receive(held.digest, chunks), True)
         raise TransportError("the server lost the file")
 
     def _relay(self, task: Message, peers: SitePeers) -> Message:
@@ -170,9 +167,7 @@ class PeerDownloads:
         if (file := self._files.find(digest)) is None:
             return None
         with self._keyring.reporting():
-            pair = self._keyring.pair(site) if challenge else None
-            if not challenge:
-                self._keyring.allow_plaintext(site)
+            pair = self._keyring.pair(site)
         self._line.release(Purpose.PEER_MODEL, site, self._files.round, digest, file.size)
         return Outgoing(file, pair, challenge, self._files.doubt)
 

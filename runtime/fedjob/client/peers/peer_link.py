@@ -20,8 +20,7 @@ from ...api.config import SiteConfig, peer_host
 from ...errors import IdentityError, TransportError
 from ...model.held import Held
 from ...telemetry.counters import ClientCounters
-from ...tensors.dtypes import Bytes
-from ...transport.objects.chunks import CHUNK_BYTES, Chunk, Range, digest
+from ...transport.objects.chunks import CHUNK_BYTES, Chunk, Range
 from ...transport.wire import peer
 from ...transport.wire.peer import Find
 from ...transport.wire.wire_pb2 import Packet
@@ -55,34 +54,26 @@ class Link(Protocol):
         """Deliver packets. Raises TransportError, before any is sent if the site has not signed the address."""
 
 
-def download(link: Link, address: Address, held: Held, pair: Pair | None) -> Iterator[Chunk]:
+def download(link: Link, address: Address, held: Held, pair: Pair) -> Iterator[Chunk]:
     """Yield the chunks of a file in order. After an interruption it resumes, as long as each call brings a chunk.
 
-    pair: None for an unencrypted download. Raises TransportError or Untrusted.
+    Raises TransportError or Untrusted.
     """
     at = 0
     while at < held.size:
-        before, challenge = at, sealed_files.challenge() if pair else ""
-        opener = sealed_files.opener(pair, held, challenge) if pair else None
+        before = at
+        challenge = sealed_files.challenge()
+        opener = sealed_files.opener(pair, held, challenge)
         try:
             for chunk in link.download(address, held.digest, Range(0, at, held.size), challenge):
-                data = opener.chunk(at // CHUNK_BYTES, chunk.data) if opener else _checked(chunk, at, held.size)
+                data = opener.chunk(at // CHUNK_BYTES, chunk.data)
                 yield Chunk(0, at, b"", data)
                 at += len(data)
         except TransportError:
             if at == before:
                 raise
-        if at == before and opener:
-            raise opener.refusal("Truncated", at // CHUNK_BYTES, "and all later ones are missing")
         if at == before:
-            raise TransportError(f"the site ended the file after {before} of {held.size} bytes")
-
-
-def _checked(chunk: Chunk, at: int, size_bytes: int) -> Bytes:
-    whole = at < size_bytes and (chunk.offset, len(chunk.data)) == (at, min(CHUNK_BYTES, size_bytes - at))
-    if not whole or digest(chunk.data) != chunk.digest:
-        raise TransportError(f"chunk at {at} arrived damaged")
-    return chunk.data
+            raise opener.refusal("Truncated", at // CHUNK_BYTES, "and all later ones are missing")
 
 
 class PeerLink:

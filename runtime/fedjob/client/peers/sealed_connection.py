@@ -39,7 +39,6 @@ from .keyring import Keyring, Pair
 from .site_peers import Line, SitePeers, received_tree
 
 _OUTER_HEADER = Header().to_json()
-_OVER = Content("", {})  # in place of a task that is no longer kept
 log = logging.getLogger("fedjob")
 
 
@@ -57,7 +56,7 @@ class SealedConnection(Layer):
         self._config = config
         self._keyring = keyring
         self._kinds: Mapping[str, TaskKind] = {}  # of the workflow's tasks, once its code is loaded
-        self._tasks: dict[Name, Content | None] = {}  # of other sites, until they are done; None: unencrypted
+        self._tasks: dict[Name, Content] = {}  # of other sites, until they are done
         self._for_script: tuple[wire.Task, wire.Task, Content] | None = None  # as it came, and opened
 
     @override
@@ -71,19 +70,20 @@ class SealedConnection(Layer):
 
     @override
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
-        """See `ServerConnection.submit`. A result for another site is sealed, unless its task has come unencrypted."""
+        """See `ServerConnection.submit`. A result for another site is sealed."""
         if announce.HasField("rule"):
             return self._send_task(announce, parts)
-        task = self._tasks.get(name(announce.key), _OVER)
-        if announce.declined or not announce.key.HasField("sender") or task is None:
+        if announce.declined or not announce.key.HasField("sender"):
             return self._inner.submit(announce, parts)
+        task = self._tasks.get(name(announce.key))
         result = _content(announce, parts)
         try:
-            if task is _OVER:
+            if task is None:
                 raise PeerFailed(self._config.site, "PastRound", "the task is over")
             if why := self._check_result(announce.key, task, result):
                 raise PeerFailed(self._config.site, why.reason, why.message)
-            pair = self._pair(announce.key.sender.site)
+            with self._keyring.reporting():
+                pair = self._keyring.pair(announce.key.sender.site)
         except PeerFailed as e:
             self.gate.submit(declined(wire.Task(key=announce.key), f"{e.reason}: {e.message}"), ())
             return wire.Verdict(reason=e.reason, message=e.message)
@@ -98,14 +98,11 @@ class SealedConnection(Layer):
             return wire.Verdict(
                 reason=(first := refused[min(refused)]).reason, message=f"{first.peer}: {first.message}"
             )
-        # A site that connects later could not open a task, and one of an earlier release would not survive it.
+        # A site that connects later could not open a task.
         late = set(self._config.training_sites) - pairs.keys() if pairs and not rule.note else set()
         outer = wire.Announce(key=announce.key, rule=rule)
         outer.rule.sites[:] = [site for site in rule.sites if site not in refused and site not in late]
-        if None not in pairs.values():
-            return self._submit(outer, SEALED_TASK, task, [pair for pair in pairs.values() if pair])
-        outer.MergeFrom(wire.Announce(parts=announce.parts, header=announce.header))
-        return self._inner.submit(outer, parts)
+        return self._submit(outer, SEALED_TASK, task, list(pairs.values()))
 
     def _submit(self, outer: wire.Announce, part: str, content: Content, pairs: Sequence[Pair]) -> wire.Verdict:
         envelope = envelopes.sealed(content, pairs, (part, *name(outer.key)), self._keyring, self._folder)
@@ -118,9 +115,10 @@ class SealedConnection(Layer):
         for site in receivers:
             if site in refused:
                 raise refused[site]
-            if not pairs.get(site):
-                raise PeerFailed(site, "EncryptionRequired", "it has not connected, or it or the server cannot encrypt")
-        content, found = Content("", {"tree": (tree.read, tree.layout.size)}), [p for p in pairs.values() if p]
+            if site not in pairs:
+                raise PeerFailed(site, "PeerLost", "its key is unknown, as it has not connected")
+        content = Content("", {"tree": (tree.read, tree.layout.size)})
+        found = list(pairs.values())
         return from_encoder(envelopes.sealed(content, found, ("tree", number), self._keyring, self._folder))
 
     # ------------------------------------------------------------------------------------------------- inbound
@@ -136,15 +134,14 @@ class SealedConnection(Layer):
     def task(self, task: wire.Task, trees: Mapping[str, Tree]) -> tuple[str, Mapping[str, Tree]]:
         """See `Mail.task`."""
         content = self._open_task(task, trees.get(SEALED_TASK))
-        return (content.header, content.trees()) if content else (task.header, trees)
+        return content.header, content.trees()
 
     def result(
         self, found: wire.Relayed, trees: Mapping[str, Tree], asked: wire.Announce, parts: Sequence[Encoder]
     ) -> tuple[str, Mapping[str, Tree]]:
         """See `Mail.result`."""
         try:
-            if (result := self._opened(SEALED_RESULT, found.key, found.site, trees.get(SEALED_RESULT))) is None:
-                return found.header, trees
+            result = self._opened(SEALED_RESULT, found.key, found.site, trees.get(SEALED_RESULT))
             why = self._check_result(found.key, _content(asked, parts), result)
         except CodecError as e:
             raise PeerFailed(found.site, "Malformed", str(e)) from None
@@ -168,8 +165,7 @@ class SealedConnection(Layer):
         if self._for_script is None or self._for_script[0] != task:  # the script asks for its task more than once
             part = next((part for part in task.parts if part.name == SEALED_TASK), None)
             envelope = received_tree(self._inner, part, self._folder) if part else None
-            if (content := self._open_task(task, envelope)) is None:
-                return task
+            content = self._open_task(task, envelope)
             plain = wire.Task(
                 key=task.key, attempt=task.attempt, header=content.header, counted=task.counted, rounds=task.rounds
             )
@@ -197,9 +193,9 @@ class SealedConnection(Layer):
             self._for_script = None
         self._inner.done(key)
 
-    def _open_task(self, task: wire.Task, envelope: Tree | None) -> Content | None:
+    def _open_task(self, task: wire.Task, envelope: Tree | None) -> Content:
         content = self._opened(SEALED_TASK, task.key, task.key.sender.site, envelope)
-        if content and (why := self._check_task(task.key, content)):
+        if why := self._check_task(task.key, content):
             raise PeerFailed(task.key.sender.site, why.reason, why.message)
         if not task.note:
             for key in [key for key in self._tasks.copy() if key[1] < task.key.round]:  # cancelled, never done
@@ -207,12 +203,11 @@ class SealedConnection(Layer):
             self._tasks[name(task.key)] = content
         return content
 
-    def _opened(self, part: str, key: wire.Key, sender: str, envelope: Tree | None) -> Content | None:
-        """Return the content of a message; None if it has come unencrypted, and may."""
+    def _opened(self, part: str, key: wire.Key, sender: str, envelope: Tree | None) -> Content:
+        """Return the content of a message. Raises Untrusted, or CodecError."""
         with self._keyring.reporting():
             if envelope is None:
-                self._keyring.allow_plaintext(sender)
-                return None
+                raise Untrusted(sender, "Altered", "its message is not encrypted")
             return envelopes.opened(envelope, sender, (part, *name(key)), self._keyring, self._folder)
 
     # -------------------------------------------------------------------------------------------------- checks
@@ -230,12 +225,6 @@ class SealedConnection(Layer):
         check = partial(check_sealed_result, self._kinds[key.kind], asked.meta if isinstance(asked, Header) else {})
         most = self._config.workflow.get("maxExamples")
         return check(task.trees(), header, result.trees(), self._config.params_type, most)
-
-    def _pair(self, site: str) -> Pair:
-        with self._keyring.reporting():
-            if (pair := self._keyring.pair(site)) is None:
-                raise Untrusted(site, "EncryptionRequired", "its task was encrypted, but its key is withdrawn")
-        return pair
 
     @property
     def _folder(self) -> Path:

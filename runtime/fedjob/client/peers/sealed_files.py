@@ -24,19 +24,17 @@ SEALED = "sealed"  # the tensor of bytes as which a sealed message passes throug
 
 
 class Outgoing:
-    """A file for one download of another site. pair: None to send it as it is. damaged: takes its digest if it is."""
+    """A file for one download of another site. damaged: takes its digest if it has changed on disk."""
 
     def __init__(
-        self, file: TensorFile, pair: Pair | None, challenge: str, damaged: Callable[[str], None] = lambda _: None
+        self, file: TensorFile, pair: Pair, challenge: str, damaged: Callable[[str], None] = lambda _: None
     ) -> None:
         self._file, self.size, self._damaged = file, file.size, damaged
-        self._sealer = Sealer(*pair.outgoing("file", file.digest, challenge), file.size) if pair else None
+        self._sealer = Sealer(*pair.outgoing("file", file.digest, challenge), file.size)
 
     def chunk(self, index: int) -> Chunk:
-        """Return a chunk, or its record. Raises StateError if the file has changed: a nonce must not serve twice."""
+        """Return the record of a chunk. Raises StateError if the file has changed: a nonce must not serve twice."""
         data, expected = self._file.bytes_at(index * CHUNK_BYTES, CHUNK_BYTES), self._file.digest_at(index)
-        if self._sealer is None:
-            return Chunk(0, index * CHUNK_BYTES, expected, data)
         if digest(data) != expected:
             self._damaged(self._file.digest)
             raise StateError(f"{self._file.path}: altered on disk")
@@ -44,8 +42,6 @@ class Outgoing:
 
     def tree(self) -> Tree:
         """Return the whole file as it passes through the server."""
-        if self._sealer is None:
-            return self._file
         record, size = lru_cache(maxsize=1)(self.chunk), sealed_size(self.size)  # reads straddle records
 
         def read(_: TensorSpec, start: int, stop: int) -> Block:

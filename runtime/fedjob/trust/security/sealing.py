@@ -40,7 +40,7 @@ RECORD_BYTES = CHUNK_BYTES + OVERHEAD_BYTES
 class Untrusted(PeerFailed):
     """What came from another site, or its key, is refused.
 
-    reason: Altered, Reordered, Truncated, Replayed, Misaddressed, UntrustedKey or EncryptionRequired.
+    reason: Altered, Reordered, Truncated, Replayed, Misaddressed or UntrustedKey.
     """
 
 
@@ -80,11 +80,6 @@ def chunk_count(size_bytes: int) -> int:
 def sealed_size(size_bytes: int) -> int:
     """Return the size of a sealed plaintext."""
     return size_bytes + chunk_count(size_bytes) * OVERHEAD_BYTES
-
-
-def is_sealed(data: Bytes) -> bool:
-    """Return whether data begins as a sealed message does."""
-    return data[: len(_MAGIC)] == _MAGIC
 
 
 class _Cipher:

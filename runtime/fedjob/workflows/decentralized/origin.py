@@ -17,7 +17,8 @@ from ...tensors.tree import Tree, with_layout
 class Origin(NamedTuple):
     """The task that a file is the result of, and its site's conditions for a mean.
 
-    base: digest of the task's model. min_sites: fewest updates in the mean. strict: each of them must have an origin.
+    base: digest of the task's model. min_sites: fewest updates in the mean.
+    strict: always true; without it, a leader with fedjob 0.5 takes files without an origin into the mean.
     """
 
     site: str
@@ -26,7 +27,11 @@ class Origin(NamedTuple):
     base: str
     num_examples: float = 1.0
     min_sites: int = 1
-    strict: bool = False
+    strict: bool = True
+
+    def is_result_of(self, site: str, kind: str, number: int, base: str) -> bool:
+        """Return whether the file is a site's result of the task with this kind, round and model."""
+        return (self.site, self.kind, self.round, self.base) == (site, kind, number, base)
 
 
 def marked(tree: Tree, origin: Origin) -> Tree:
@@ -35,7 +40,7 @@ def marked(tree: Tree, origin: Origin) -> Tree:
 
 
 def origin_of(tree: Tree) -> Origin | None:
-    """Return the origin of a file; None for a model, an update of an earlier release, or an invalid origin."""
+    """Return the origin of a file; None for a model or an invalid origin."""
     try:
         site, kind, number, base, examples, least, strict = json.loads(tree.layout.origin)
         return Origin(str(site), str(kind), int(number), str(base), float(examples), int(least), bool(strict))
@@ -43,23 +48,11 @@ def origin_of(tree: Tree) -> Origin | None:
         return None
 
 
-def objection(origins: Mapping[str, Origin | None], kind: str, number: int, base: str) -> str:
-    """Return why these files are not their sites' results of a task with this model, or ""."""
-    strict = any(each.strict for each in origins.values() if each)
-    for site, found in origins.items():
-        if found[:4] != (site, kind, number, base) if found else strict:
-            return f"the file for {site} is not its update of this model in round {number + 1}"
-    return ""
-
-
-def objection_to_mean(
-    origins: Mapping[str, Origin | None], weights: Mapping[str, float], weighting: str, quorum: int
-) -> str:
+def objection_to_mean(origins: Mapping[str, Origin], weights: Mapping[str, float], weighting: str, quorum: int) -> str:
     """Return why the mean of these updates would reveal more of one than the job and its sites allow, or ""."""
-    known = {site: found for site, found in origins.items() if found}
-    for site, each in known.items():
+    for site, each in origins.items():
         if weights[site] != (expected := each.num_examples if weighting == "Examples" else 1.0):
             return f"the server gives {site} the weight {weights[site]}, expected {expected}"
-        if each.min_sites > len(known):
-            return f"{site} allows no mean of fewer than {each.min_sites} sites, got {len(known)}"
+        if each.min_sites > len(origins):
+            return f"{site} allows no mean of fewer than {each.min_sites} sites, got {len(origins)}"
     return f"a mean of {len(origins)} updates, expected the quorum of {quorum}" if len(origins) < quorum else ""
