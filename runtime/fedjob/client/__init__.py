@@ -326,6 +326,7 @@ def get_config() -> dict[str, Any]:
     """Return the job as this site sees it.
 
     The keys are "job" (with "name" and "uid"), "site", "sites" (all names, sorted) and "workflow" (as in the job file).
+    The workflow includes its defaults, such as None for `stopWhen`, in a local run and at every site.
     """
     return _current().get_config()
 
