@@ -128,7 +128,8 @@ async def show(cluster: Connection, output: str) -> int:
         )
         return 0
     say(table.text(table.rows(found, wide=output == "wide", namespaces=False)))
-    for site in await listed(cluster, FEDERATED_SITE, cluster.namespace, what):
+    sites = await listed(cluster, FEDERATED_SITE, cluster.namespace, what)
+    for site in sites["items"]:
         connected = condition(site, "Connected")
         if connected.get("reason") == "UnsupportedVersion":
             say(f"warning: {site['metadata']['name']}: {one_line(connected['message'])}", err=True)
