@@ -122,8 +122,6 @@ __all__ = [
     "train_trees",
 ]
 
-__path__.append(os.path.join(__path__[0], "compat"))  # noqa: PTH118 - pathlib is slow to import
-
 
 def partition(
     labels: Any,

@@ -84,7 +84,7 @@ WRITERS = {
     "runtime/fedjob/cluster/volumes/download.py": "a copy of what a cluster has, checked by its digest",
     "operator/fedjob_operator/crds/generate.py": "the resource definitions, for the repository",
     "runtime/fedjob/client/ranks/task_folder.py": "logged values and warnings; a torn line is not taken",
-    "runtime/fedjob/training/per_task/runners.py": "the standard error",
+    "runtime/fedjob/per_task/runners.py": "the standard error",
     "operator/fedjob_site/home.py": "a lock",
     "operator/fedjob_site/stopping.py": "a marker; without it, a container is removed again",
     "operator/fedjob_site/trial.py": "an empty image, in a temporary folder",

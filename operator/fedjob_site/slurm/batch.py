@@ -23,8 +23,8 @@ from fedjob.api.backoff import backoff_seconds
 from fedjob.api.config import TASK_ANSWER_FILE
 from fedjob.base.files import atomic_write, make_folder
 from fedjob.base.text.formatting import bytes_text
-from fedjob.training.per_task import queue_files
-from fedjob.training.per_task.queue_files import BatchState
+from fedjob.per_task import queue_files
+from fedjob.per_task.queue_files import BatchState
 
 from .. import folders
 from ..engines.engine import Bind

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from fedjob.api.config import TASK_VARIABLE
-from fedjob.training.per_task import queue_files
+from fedjob.per_task import queue_files
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import Raw, keeps, label, read_pod

@@ -214,7 +214,7 @@ class PerTaskScripts(Scripts):
     @override
     def _build_command(self, run: Run, trainer: AssignedTrainer) -> list[str]:
         code = [] if self.in_place else ["--code", str(run.keys / _TASK_CODE)]
-        return [sys.executable, "-m", "fedjob.training.per_task", *code, *super()._build_command(run, trainer)]
+        return [sys.executable, "-m", "fedjob.per_task", *code, *super()._build_command(run, trainer)]
 
     @override
     def _list_spare_copies(self, run: Run) -> list[Path]:

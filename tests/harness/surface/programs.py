@@ -154,6 +154,5 @@ def pod_modules(root: Path) -> Iterator[Entry]:
         for path in sorted((root / room).rglob("*.py")):
             if path.name == "__main__.py" or '__name__ == "__main__"' in path.read_text("utf-8"):
                 name = ".".join(path.relative_to(root / room).with_suffix("").parts).removesuffix(".__main__")
-                name = name.replace(".compat.", ".")
                 if _STARTED.fullmatch(name):
                     yield f"python -m {name}", {}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fedjob.errors import ConfigError
-from fedjob.results.sidecar.config import Destination, environment
+from fedjob.sidecar.config import Destination, environment
 
 
 def mounted(folder: Path, secret: dict[str, bytes], kind: str = "MLflow", **more: str) -> Destination:

@@ -5,12 +5,12 @@ import sys
 import pytest
 
 from fedjob.errors import ConfigError
-from fedjob.results.sidecar.config import Destination, environment
 from fedjob.results.trackers.entry_points import open_plugin
 from fedjob.results.trackers.follower import Follower
 from fedjob.results.trackers.plugin import Settings
 from fedjob.results.trackers.source import RunFolder
 from fedjob.results.trackers.target import Target
+from fedjob.sidecar.config import Destination, environment
 from harness.reports import write_run
 
 SETTINGS = Settings("here", "digits", "key")

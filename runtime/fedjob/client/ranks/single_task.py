@@ -1,6 +1,6 @@
 """Rank 0 of a script that is started for one task: it reads the task from a folder, and leaves its answer there.
 
-The script's loop ends after that task. `fedjob.training.per_task` is the other side, which applies the job's filters, noise and
+The script's loop ends after that task. `fedjob.per_task` is the other side, which applies the job's filters, noise and
 masks, so this side exchanges plain, whole models.
 """
 

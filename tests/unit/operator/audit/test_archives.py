@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from fedjob.cli.commands import app
-from fedjob.server.state import audit_archive
+from fedjob.state import audit_archive
 from fedjob.trust.audit import archives, chain
 from fedjob_operator.controllers.audit import archiving, status
 from fedjob_operator.controllers.audit.news import News

@@ -11,7 +11,7 @@ from datetime import timedelta
 import pytest
 
 from fedjob.api import Tracker
-from fedjob.results.sidecar import config
+from fedjob.sidecar import config
 from fedjob_operator import names
 from fedjob_operator.controllers.federatedjob.manifests.tracker import candidates
 from fedjob_operator.destinations import tracking

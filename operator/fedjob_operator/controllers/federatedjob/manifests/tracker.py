@@ -106,7 +106,7 @@ def _volumes(place: Destination, mode: int) -> list[dict[str, Any]]:
 
 
 def _config(job: FederatedJob, places: list[tuple[Tracker, Destination]]) -> dict[str, Any]:
-    """Return a `fedjob.results.sidecar.config.SidecarConfig`."""
+    """Return a `fedjob.sidecar.config.SidecarConfig`."""
     trackers = [
         {
             "type": place.plugin or place.type,

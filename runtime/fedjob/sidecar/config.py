@@ -8,8 +8,8 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
-from ...api.limits import TRACKER_CREDENTIAL
-from ...errors import ConfigError
+from ..api.limits import TRACKER_CREDENTIAL
+from ..errors import ConfigError
 
 _ADDRESS = {"MLflow": "MLFLOW_TRACKING_URI", "WandB": "WANDB_BASE_URL"}
 _CREDENTIALS: Mapping[str, Mapping[str, str]] = {  # variables by the key in the Secret

@@ -1,4 +1,4 @@
-"""The process of a resident client: `python -m fedjob.training.per_task [[--code FOLDER] COMMAND...]`.
+"""The process of a resident client: `python -m fedjob.per_task [[--code FOLDER] COMMAND...]`.
 
 With a command, it runs that for each task. Without one, the site's service submits a batch job for each task.
 """
@@ -11,11 +11,11 @@ import traceback
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...api.config import read_site
-from ...client.outbound.withheld import STARTS_PER_TASK
-from ...client.process import first_error, signals
-from ...errors import FedJobError
-from ...telemetry import logs
+from ..api.config import read_site
+from ..client.outbound.withheld import STARTS_PER_TASK
+from ..client.process import first_error, signals
+from ..errors import FedJobError
+from ..telemetry import logs
 from .resident import NoAnswerError, ResidentClient, choose_exit_code
 from .runners import ChildRunner, QueueRunner, Runner
 

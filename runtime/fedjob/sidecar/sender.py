@@ -1,4 +1,4 @@
-"""The process that sends a run to one tracker: `python -m fedjob.results.sidecar.sender CONFIG RUN TYPE PROJECT REPORT`.
+"""The process that sends a run to one tracker: `python -m fedjob.sidecar.sender CONFIG RUN TYPE PROJECT REPORT`.
 
 It follows the run until its standard input closes, and keeps its condition in the file REPORT.
 """
@@ -10,13 +10,13 @@ import sys
 import threading
 from pathlib import Path
 
-from ...api.config import read_server
-from ...errors import ConfigError
-from ...telemetry import tracker_condition
-from ...telemetry.tracker_condition import DELIVERED, PENDING, SENDING, SIDECAR_FAILED, TRACKER_FAILED
-from ..trackers.follower import Follower
-from ..trackers.source import RunFolder
-from ..trackers.target import Target
+from ..api.config import read_server
+from ..errors import ConfigError
+from ..results.trackers.follower import Follower
+from ..results.trackers.source import RunFolder
+from ..results.trackers.target import Target
+from ..telemetry import tracker_condition
+from ..telemetry.tracker_condition import DELIVERED, PENDING, SENDING, SIDECAR_FAILED, TRACKER_FAILED
 
 _PERIOD_SECONDS = 0.2
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from ...api.config import task_environment
-from ...base.files import atomic_write
-from ...local import subreaper, task_directory
+from ..api.config import task_environment
+from ..base.files import atomic_write
+from ..local import subreaper, task_directory
 from . import queue_files
 from .queue_files import BatchState
 

@@ -13,8 +13,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...base.files import atomic_write, remove_temporary
-from ...trust.audit.archives import content_of
+from ..base.files import atomic_write, remove_temporary
+from ..trust.audit.archives import content_of
 
 
 class WrongDigest(Exception):  # noqa: N818 - what was found

@@ -14,28 +14,28 @@ from typing import Any
 from blake3 import blake3
 from typing_extensions import override
 
-from ...api.config import Ranks, SiteConfig, read_site, script_work
-from ...api.endings import FAILED_AFTER_RESULT
-from ...base.text.formatting import round_text
-from ...client import messages
-from ...client.assembly import Stack, assemble_exchange_observers, assemble_layers
-from ...client.client import Client
-from ...client.layer import Offer
-from ...client.link.uplink import Uplink
-from ...client.messages import Announcement, Memory, Result
-from ...client.outbound import kept_state
-from ...client.ranks.first_rank import FirstRank
-from ...client.ranks.task_folder import Answer, TaskFolder
-from ...client.weights.module_watch import ModuleWatch
-from ...errors import FedJobError, ReceiveTimeout
-from ...model import PARTS, FLModel, MetaKey
-from ...model.header import Header, read_header
-from ...model.receipt import Receipt
-from ...model.script_dtypes import DTYPES
-from ...model.task_kinds import ADDED, DESCRIBE
-from ...tensors.safetensors import flatten
-from ...transport.objects.tensor_file import read_values
-from ...transport.wire import wire_pb2 as wire
+from ..api.config import Ranks, SiteConfig, read_site, script_work
+from ..api.endings import FAILED_AFTER_RESULT
+from ..base.text.formatting import round_text
+from ..client import messages
+from ..client.assembly import Stack, assemble_exchange_observers, assemble_layers
+from ..client.client import Client
+from ..client.layer import Offer
+from ..client.link.uplink import Uplink
+from ..client.messages import Announcement, Memory, Result
+from ..client.outbound import kept_state
+from ..client.ranks.first_rank import FirstRank
+from ..client.ranks.task_folder import Answer, TaskFolder
+from ..client.weights.module_watch import ModuleWatch
+from ..errors import FedJobError, ReceiveTimeout
+from ..model import PARTS, FLModel, MetaKey
+from ..model.header import Header, read_header
+from ..model.receipt import Receipt
+from ..model.script_dtypes import DTYPES
+from ..model.task_kinds import ADDED, DESCRIBE
+from ..tensors.safetensors import flatten
+from ..transport.objects.tensor_file import read_values
+from ..transport.wire import wire_pb2 as wire
 from .runners import Ending, Runner
 
 log = logging.getLogger("fedjob")

@@ -18,12 +18,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ...api.config import inherited
-from ...api.limits import TRACKER_DRAIN
-from ...errors import ConfigError
-from ...telemetry import logs, tracker_condition
-from ...telemetry.records import STATUS_FILE, Condition, read_status
-from ...telemetry.tracker_condition import CONFIG_MISSING, DELIVERED, INCOMPLETE, PENDING, SENDING, SIDECAR_FAILED
+from ..api.config import inherited
+from ..api.limits import TRACKER_DRAIN
+from ..errors import ConfigError
+from ..telemetry import logs, tracker_condition
+from ..telemetry.records import STATUS_FILE, Condition, read_status
+from ..telemetry.tracker_condition import CONFIG_MISSING, DELIVERED, INCOMPLETE, PENDING, SENDING, SIDECAR_FAILED
 from .config import Destination, SidecarConfig, environment, read
 
 log = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ class Sender:
         self.report.unlink(missing_ok=True)
         arguments = [self.config.server, self.config.run, self.place.type, self.place.project, str(self.report)]
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "fedjob.results.sidecar.sender", *arguments],
+            [sys.executable, "-m", "fedjob.sidecar.sender", *arguments],
             stdin=subprocess.PIPE,
             env=inherited() | self._variables,
             start_new_session=True,

@@ -1,1 +1,0 @@
-"""The former path of `fedjob.server.state`."""
