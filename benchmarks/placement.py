@@ -40,7 +40,7 @@ from harness.kubernetes.kube import Kube, until
 
 GOAL = 1.3
 OURS = "this version"
-RELEASES = releases.RELEASES
+RELEASES = releases.having("source.tar.xz")
 _NAMESPACE = "study"
 _SITES = ("a", "b", "c", "d")
 _ACCEPTING = frozenset({"Accepted", "Starting"})  # states of a site whose policy has accepted a job

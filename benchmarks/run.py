@@ -212,7 +212,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--releases",
         type=_some_of(dict.fromkeys(placement.RELEASES)),
-        metavar="20a10a60,b6b448a9",
+        metavar="20a10a60,4b6c906c",
         help="releases to compare with (placement), of which the first sets the goal; default 20a10a60",
     )
     kinds = {field.name: field for field in fields(Settings)}

@@ -156,22 +156,3 @@ def test_a_job_gives_the_results_of_the_release_also_if_its_server_is_killed(nam
     results = run(releases.ROOT, prepare(tmp_path / "undisturbed", JOBS[name]))
     assert results == expected
     assert run_with_killed_server(prepare(tmp_path / "killed", JOBS[name])) == results
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("settings", [{}, MASKS], ids=["plain", "masks"])
-def test_trees_on_rare_values_differ_from_0_3_only_by_their_bins(settings, tmp_path):
-    """Since 0.4.0, the first round gives rare values their own bins. A resumed job keeps its bins."""
-    release = releases.unpack(releases.V0_3, tmp_path / "source")
-    job = document("BoostedTrees", "trees.py rare", workflow={"options": TREES}, **settings)
-    expected = run(release, prepare(tmp_path / "release", job))
-
-    own_bins = run(releases.ROOT, prepare(tmp_path / "undisturbed", job))
-    assert own_bins["model.safetensors"] != expected["model.safetensors"]
-    assert run_with_killed_server(prepare(tmp_path / "killed", job)) == own_bins
-
-    continued = prepare(tmp_path / "continued", job)
-    run(release, continued, "--set", "workflow.rounds=1")
-    bins_of_the_release = run(releases.ROOT, continued, "--resume")
-    for name in ("model.safetensors", "model.json"):
-        assert bins_of_the_release[name] == expected[name]

@@ -1,7 +1,9 @@
 """Released versions of fedjob, from committed archives, so that tests need no git history.
 
 `python -m harness.releases COMMIT` adds a release: archives of its source and charts, and runs that its code stores.
-tests/e2e/nodes/test_stored_state.py makes the hub's backup and the machine's home that belong beside them.
+tests/e2e/nodes/test_stored_state.py makes the hub's backup and the machine's home that belong beside them, and
+tests/e2e/control_plane/charts/store_resources.py its resources in a cluster. The source of an unsupported release
+stays only while a test needs it.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from harness.patience import PATIENCE_SECONDS, wait_until
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "tests" / "compatibility" / "releases"
 JOBS = ROOT / "tests" / "compatibility" / "jobs"
-RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/source.tar.xz"))
+RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/charts.tar.xz"))
 V0_1, V0_2, V0_3, V0_4, V0_5 = "b3ed821", "20a10a60", "b6b448a9", "4b6c906c", "fcfe1675"
 LATEST = V0_5
 _ARCHIVES = {"source.tar.xz": ("runtime", "operator", "crds"), "charts.tar.xz": ("charts",)}
@@ -49,6 +51,7 @@ REGRESSION, SERIES = "finished-regression", "interrupted-series"
 SERIES_COMMAND = ("run", "fedavg.yaml", "--vary", "workflow.rounds=2,4", "--baseline")
 # Job file -> the archive of a directory with all jobs, in which that one is interrupted. Their states have own forms.
 CHECKPOINTS = {"statistics.yaml": "interrupted-statistics.tar.xz", "custom.yaml": "interrupted-custom.tar.xz"}
+RESOURCES = "resources.json.xz"
 HUB_BACKUP, SITE_HOME = "hub-backup.tar.xz", "site-home.tar.xz"
 NOT_REPEATABLE = ("private.yaml",)  # its noise has no seed
 
@@ -77,9 +80,13 @@ def write_archive(path: Path, folder: Path) -> None:
 
 
 def unpack(release: str, folder: Path) -> Path:
-    """Write the packages, definitions and charts of a release into a folder, and return it."""
+    """Write the packages, definitions and charts of a release into a folder, and return it.
+
+    Of a release without source, the archive of the charts also holds the files that they link to.
+    """
     for name in _ARCHIVES:
-        extract(FOLDER / release / name, folder)
+        if (FOLDER / release / name).exists():
+            extract(FOLDER / release / name, folder)
     return folder
 
 

@@ -54,11 +54,11 @@ from fedjob.privacy.secure_aggregation import roster
 from fedjob.privacy.secure_aggregation.fixed_point import Scale
 from fedjob.privacy.secure_aggregation.server.summing import read_shares
 from fedjob.results.export import replies
-from fedjob.results.sidecar.config import credential
 from fedjob.results.trackers import marks, names, points
 from fedjob.results.trackers.source import Tail
 from fedjob.server.state import attempts
 from fedjob.server.state.journal import Journal
+from fedjob.sidecar.config import credential
 from fedjob.telemetry import script_log, site_record, tracker_condition
 from fedjob.telemetry.records import LoggedValue, RoundRecord, Status, read_history, read_metrics, read_status, to_json
 from fedjob.tensors.safetensors import Decoder, Layout, flatten, header_length, parse

@@ -24,7 +24,6 @@ from harness import releases
 pytestmark = [pytest.mark.security, pytest.mark.integration]
 TEAM = "team-a"
 ALLOWED = {"nodeLabels": {"pool": ["servers"]}, "tolerations": [{"key": "pool", "operator": "Exists"}]}
-RESOURCES = "resources.json.xz"
 
 
 @functools.cache
@@ -48,9 +47,9 @@ def serve(value, schema, path, pruned):
     return {name: serve(each, fields.get(name, {}), f"{path}.{name}", pruned) for name, each in value.items()}
 
 
-@pytest.fixture(params=releases.having(RESOURCES))
+@pytest.fixture(params=releases.RELEASES)
 def stored(request):
-    return json.loads(lzma.decompress((releases.FOLDER / request.param / RESOURCES).read_bytes()))
+    return json.loads(lzma.decompress((releases.FOLDER / request.param / releases.RESOURCES).read_bytes()))
 
 
 @pytest.fixture
@@ -97,8 +96,16 @@ def test_the_definitions_keep_every_field(stored):
     assert pruned == []
 
 
-def test_every_job_keeps_its_state_and_the_sites_decision(hub, stored):
-    states = {"running": "Training", "suspended": "Suspended", "complete": "Complete", "failed": "Failed"}
+def test_a_running_job_keeps_its_approval_its_server_and_a_client_whose_restrictions_are_known(hub, stored):
+    assert find_verdict(hub, "running")[0] == "Accepted"
+    jobs = {raw["metadata"]["labels"][names.ROLE_LABEL]: raw for raw in select(stored, names.JOB, "running")}
+    assert jobs[names.SERVER] in hub.jobs(names.SERVER)
+    has_known_restrictions = names.RESTRICTIONS_ANNOTATION in jobs[names.CLIENT]["metadata"]["annotations"]
+    assert (jobs[names.CLIENT] in hub.jobs(names.CLIENT)) == has_known_restrictions
+
+
+def test_every_other_job_keeps_its_state_and_the_sites_decision(hub, stored):
+    states = {"suspended": "Suspended", "complete": "Complete", "failed": "Failed"}
     for name, state in states.items():
         status = hub.status(Key(HUB, TEAM, name))
         assert (status["state"], status["progress"]["completedRounds"]) == (state, 2)
@@ -110,11 +117,6 @@ def test_every_job_keeps_its_state_and_the_sites_decision(hub, stored):
     )  # 0.1 stored 16 digits, so its site is asked again
     assert find_verdict(hub, "denied")[0] == ("Denied" if has_whole_digest else "NeedsApproval")
     assert list_containers(hub, "waiting", names.CLIENT) == list_containers(hub, "denied", names.CLIENT) == []
-
-
-def test_a_running_job_keeps_its_server(hub, stored):
-    [before] = (raw for raw in select(stored, names.JOB, "running") if raw["metadata"]["namespace"] == TEAM)
-    assert select(hub.jobs(names.SERVER), names.JOB, "running") == [before]
 
 
 @pytest.mark.parametrize(("name", "change"), [("suspended", {"suspend": False}), ("failed", {"resumeAfterAttempt": 1})])

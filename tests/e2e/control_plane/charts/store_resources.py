@@ -81,7 +81,7 @@ def store(commit, work):
         with hub.operator(source):
             create_jobs(hub)
         text = json.dumps(list_objects(hub), indent=1)
-    (releases.FOLDER / commit / "resources.json.xz").write_bytes(lzma.compress(text.encode()))
+    (releases.FOLDER / commit / releases.RESOURCES).write_bytes(lzma.compress(text.encode()))
 
 
 if __name__ == "__main__":
