@@ -69,6 +69,10 @@ _KMS_UNAVAILABLE: Final = Reason(
     "Ask the hub's administrator: the operator's log has the cause. Valid certificates are not affected.",
 )
 
+_UNSUPPORTED_SITE: Final = Reason(
+    "The hub rejects a site in another cluster, whose release is too old. The site gets no assignments.",
+    "The site's administrator must upgrade the site, which then reconnects by itself.",
+)
 _UNINSTALLED: Final = Reason(
     "A site in another cluster has reported the deletion of its release or namespace. The servers of jobs refuse it.",
     "The site's administrator can install fedjob-site again; in a new namespace, with a new join code.",
@@ -736,6 +740,7 @@ SITE_REASONS: Final[Mapping[str, Reason]] = {
         "The hub's administrator can add the namespace to spec.allowedNamespaces of the FederatedSite.",
     ),
     "SiteUninstalled": _UNINSTALLED,
+    "UnsupportedVersion": _UNSUPPORTED_SITE,
     "PolicyDeleted": Reason(
         "The site's SitePolicy was deleted during the job, as by `helm uninstall`. The job's server refuses the site.",
         "The site's administrator can install fedjob-site again.",
@@ -788,6 +793,7 @@ SITE_CONDITIONS: Final[Mapping[str, Condition]] = {
         {
             "Connected": Reason("The site is connected."),
             "SiteUninstalled": _UNINSTALLED,
+            "UnsupportedVersion": _UNSUPPORTED_SITE,
             "Disconnected": Reason(
                 "The site does not connect.",
                 "See the condition Connected of the site's SitePolicy, which has the cause.",
@@ -909,6 +915,10 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             "ClockSkew": Reason("The clocks of the site and the hub differ too much.", "Correct the clock."),
             "ProxyRefused": Reason(
                 "The HTTP proxy refuses the connection.", "Check proxy.url of the chart, and what the proxy allows."
+            ),
+            "UnsupportedVersion": Reason(
+                "The release of the site or of the hub is too old for the other. The site keeps its jobs.",
+                "Upgrade the one that the message names. The site then reconnects by itself.",
             ),
             "NotAHub": Reason("Something else than a fedjob hub responds at the address.", "Check the address."),
             "ApiFailed": Reason("The site's API server rejects a request of its operator.", "See the message."),
