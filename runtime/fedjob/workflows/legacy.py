@@ -30,9 +30,9 @@ def upgrade_custom(stored: dict[str, Any], _: object) -> dict[str, Any]:
     common = {"round": stored["round"], "model": stored["model"]}
     packer = Packer({})
     packer.pack(stored["model"], "")
-    model_trees = len(packer.trees)
     arguments = packer.pack({name: value for name, value in stored.items() if name not in common}, "")
-    return {**common, "fedjob_values": {"earlier": arguments}, "fedjob_trees": tuple(packer.trees[model_trees:])}
+    trees = packer.trees[1:] if hasattr(stored["model"], "layout") else packer.trees
+    return {**common, "fedjob_values": {"earlier": arguments}, "fedjob_trees": tuple(trees)}
 
 
 def _rename_modules(packed: Any) -> Any:
