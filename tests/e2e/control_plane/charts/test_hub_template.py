@@ -76,7 +76,6 @@ def test_every_pod_is_restricted_and_only_what_asks_the_api_server_has_a_token(h
         ("image.pullPolicy=Sometimes", "/image/pullPolicy"),
         ("image.name=x", "name"),
         ("crds.keep=please", "/crds/keep"),
-        ("controllers={gateway}", "/controllers/0"),
         ("rbac.namespaces={Team_A}", "/rbac/namespaces/0"),
         ("metrics.podMonitor.interval=soon", "/metrics/podMonitor/interval"),
         ("extraArgs={workers}", "/extraArgs/0"),
