@@ -139,15 +139,21 @@ def test_no_script_starts_under_admission_policies_that_reject_the_sites_records
             return "ValidatingAdmissionPolicy" in e.message
         return False
 
-    apply_policy(releases.unpack(releases.V0_4, tmp_path / "0.4"))
+    apply_policy(releases.unpack(releases.V0_2, tmp_path / "0.2"))
     until("the old policy", rejects_records)
     add_job(admin)
     start("--runtime-image", "example/runtime:1")
     kubelet = Kubelet(admin, "default")
     kubelet.run(names.SERVER, 1)
-    remedy = "apply the admission policies of the operator's version"
+    remedy = "apply the admission policies of the operator"
     until("the SiteJob to name the step", lambda: remedy in str(admin.list(names.SITE_JOB)))
     assert not admin.list(names.JOB, "default", f"{names.ROLE_LABEL}={names.CLIENT}")
+
+    def list_reasons():
+        policy = admin.get(names.SITE_POLICY, "default", "default")
+        return {each["reason"] for each in policy.get("status", {}).get("conditions", ())}
+
+    until("the policy to say so", lambda: {"AuditNotStored", "SiteKeyRefused"} <= list_reasons())
 
     apply_policy(ROOT)
     until("the script to start", lambda: kubelet.pods(names.CLIENT), 90)

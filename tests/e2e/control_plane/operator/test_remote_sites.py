@@ -326,7 +326,8 @@ def test_a_site_in_another_cluster_decides_with_the_commands(
     kubelet.run(names.SERVER, 1)
     there.run(names.CLIENT, 1)
     training.edit(cleanPodPolicy="All")
-    at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
+    with there.burying():
+        at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
     until("the failure", lambda: training.status["state"] == "Failed")
     assert "reason: no consent" in str(training.status)
     until("the withdrawal", lambda: "Denied (ended)" in at_the_site("approvals", "--all"))
@@ -926,9 +927,12 @@ def test_a_rejection_in_either_direction_leaves_the_sites_jobs_running(
 @pytest.mark.usefixtures("verified_submitters")
 @pytest.mark.parametrize("older", ["hub", pytest.param("site", marks=pytest.mark.nightly)])
 def test_hub_or_site_changes_to_0_5_and_back_while_a_job_runs(
-    hub: Hub, site: Site, joined: str, training: TheJob, older: str, tmp_path: Path
+    hub: Hub, site: Site, joined: str, older: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     """With each pair of versions, a new job arrives whole, and the running script is left alone."""
+    limits = {"exchange": {"lastWords": "Location"}}  # else 0.5.0 would take another default, and restart the script
+    site.admin.patch(names.SITE_POLICY, site.namespace, "default", {"spec": {"limits": limits}})
+    training = request.getfixturevalue("training")
     changing = hub if older == "hub" else site
     [script] = site.admin.list(names.JOB, site.namespace)
     for name, source in (("mixed", releases.unpack(releases.V0_5, tmp_path / "0.5")), ("same", None)):
