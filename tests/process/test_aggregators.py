@@ -124,7 +124,7 @@ def test_a_site_cannot_pose_as_an_aggregator_or_use_another_one(host: Any, aggre
         Channel(at, "localhost", keys) for at in (f"127.0.0.1:{hosted.run.port}", *hosted.run.aggregators)
     )
     posing = wire.Upward(batch=wire.Batch(items=[wire.Item(aggregator=0)]))
-    for call in (root.attend(iter([posing])), root.fetch(digest, Range(0, 0, 0)), root.submit(iter([]))):
+    for call in (root.attend(iter([posing])), root.fetch_range(digest, Range(0, 0, 0)), root.submit(iter([]))):
         with pytest.raises(PermissionDenied, match="only the job's aggregators"):
             list(call)
     with pytest.raises(PermissionDenied, match="no such site"):

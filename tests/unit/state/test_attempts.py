@@ -62,3 +62,22 @@ def test_a_masked_regression_keeps_its_sites_once_one_has_answered_a_sum(tmp_pat
     answer("Enrol", "Sum")
     with pytest.raises(JobFailed, match="sites have sent masked sums"):
         begin(tmp_path, 3, "abcd", **masked)
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize(
+    ("spec", "is_usable"),
+    [
+        ({"workflow": {"rounds": 2}}, True),
+        ({"workflow": {"rounds": 2}, "model": {"exchange": {"dtype": "BF16"}}}, False),
+        ({"workflow": {"type": "Swarm", "rounds": 2}}, False),
+    ],
+)
+def test_a_round_of_an_unrecorded_attempt_starts_again_if_its_updates_may_be_unusable(
+    spec: dict[str, Any], is_usable: bool, is_recorded: bool, tmp_path: Path
+) -> None:
+    if is_recorded:
+        begin(tmp_path, 1, "ab", **spec)
+    (open_round := tmp_path / "round-000001").mkdir()
+    begin(tmp_path, 2, "ab", **spec)
+    assert open_round.exists() == (is_recorded or is_usable)

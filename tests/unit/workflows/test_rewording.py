@@ -1,4 +1,4 @@
-"""Workflows decide by the data beside a site's text; only a site of an earlier release is judged by the text."""
+"""Workflows decide by the data beside a site's text, never by its wording."""
 
 from __future__ import annotations
 
@@ -54,13 +54,8 @@ def reword_decline(announce):
         announce.declined = "b: Interrupted: these words blame another site for another reason"
 
 
-def decline_as_earlier(announce):
-    announce.ClearField("cause")
-
-
-@pytest.mark.parametrize("change", [reword_decline, decline_as_earlier])
-def test_split_leaves_out_the_site_that_sent_a_bad_batch(on_the_wire, change):
-    on_the_wire(change)
+def test_split_leaves_out_the_site_that_sent_a_bad_batch(on_the_wire):
+    on_the_wire(reword_decline)
     result = testing.run(workflow("Split", 1), HALVES, {"a": bottom(np.nan), "b": bottom(1.0), "top": top})
     assert [(each.site, each.reason) for each in result.history[0].missing] == [("a", "BadBatch")]
 
@@ -73,24 +68,16 @@ def test_a_script_cannot_blame_another_site_by_the_words_of_its_skip():
         testing.run(workflow("Split", 1), HALVES, {"a": bottom(1.0), "b": bottom(1.0), "top": skips})
 
 
-def change_refusals(change):
-    def on_announce(announce: wire.Announce):
-        if announce.key.kind == "Lead":
-            header = json.loads(announce.header)
-            if "c" in header["meta"]:
-                change(header["meta"])
-            announce.header = json.dumps(header)
-
-    return on_announce
+def reword_refusal(announce: wire.Announce):
+    if announce.key.kind == "Lead":
+        header = json.loads(announce.header)
+        if "c" in header["meta"]:
+            header["meta"]["c"] = "ModelLost: these words ask for the update again"
+        announce.header = json.dumps(header)
 
 
-@pytest.mark.parametrize(
-    "change",
-    [lambda meta: meta.update(c="ModelLost: these words ask for the update again"), lambda meta: meta.pop("^reasons")],
-    ids=["reworded", "earlier"],
-)
-def test_swarm_leaves_out_the_update_that_its_leader_refuses(on_the_wire, change):
-    on_the_wire(change_refusals(change))
+def test_swarm_leaves_out_the_update_that_its_leader_refuses(on_the_wire):
+    on_the_wire(reword_refusal)
     sites = {"a": echo, "b": echo, "c": lambda _: FLModel(params={"w": np.ones(47)})}
     result = testing.run(workflow("Swarm", 1, peers="Direct"), {"w": np.zeros(2)}, sites)
     assert [(each.site, each.reason) for each in result.history[0].missing] == [("c", "WrongShape")]
