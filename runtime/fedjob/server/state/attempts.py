@@ -113,13 +113,14 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
 def _may_have_unusable_updates(spec: JobSpec, last: Attempt | None, scripts: str) -> bool:
     """Return whether the open round may have updates of fedjob 0.2 or earlier that this release cannot use.
 
-    Their held updates have no origin, and they rounded buffers like weights. Those releases recorded no attempt; a
-    local run restores it from the job file, but without a digest of the scripts.
+    Their messages between sites are not encrypted, their held updates have no origin, and they rounded buffers like
+    weights. Those releases recorded no attempt; a local run restores it from the job file, but without a digest
+    of the scripts.
     """
     was_recorded = last is not None and (bool(last.scripts) or not scripts)
     if was_recorded:
         return False
-    return spec.workflow.traits.models_stay_at_sites or spec.model.exchange.dtype != "Keep"
+    return spec.workflow.traits.sites_exchange_messages or spec.model.exchange.dtype != "Keep"
 
 
 def _join_workflow_code(config: ServerConfig) -> str:
