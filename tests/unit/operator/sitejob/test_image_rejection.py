@@ -76,6 +76,7 @@ def test_an_unsupported_image_is_rejected_before_its_script_starts(world, images
     world.up(key)
     done = run(find_pod_spec(world, names.CLIENT)["containers"][0]["command"], images[version], tmp_path)
     assert not (tmp_path / "ran").exists()
+    assert done.stderr.endswith(f"is {version}, expected 0.5 or later; rebuild the image\n")
     expected = f"the training image has fedjob {version}, but fedjob {__version__} needs 0.5 or later"
     assert_rejected(fail_site(world, key, done), expected)
 

@@ -13,6 +13,8 @@ from .pod import literal
 
 _PYTHON = re.compile(r"(.*/)?python[0-9.]*")
 _ANY_PYTHON = 'command -v python3 >/dev/null && exec python3 -c "$0" "$@"; '
+_OLDEST = ".".join(map(str, OLDEST_SUPPORTED))
+_FOR_THE_LOG = f"the version of fedjob in this image is %s, expected {_OLDEST} or later; rebuild the image"
 _RUN_BY_ITSELF = """import signal
 signal.signal(signal.SIGPIPE, signal.SIG_DFL)
 os.execvp(sys.argv[2], sys.argv[2:])"""
@@ -48,7 +50,8 @@ except ImportError:
     version = ""
 {indent(without_fedjob, "    ")}
 if [int(number) for number in version.split(".")[:2] if number] < {list(OLDEST_SUPPORTED)}:
-    print({RECORD!r} % version, file=sys.stderr, flush=True)
+    print({RECORD!r} % version, file=sys.stderr)
+    print({_FOR_THE_LOG!r} % (version or "none"), file=sys.stderr, flush=True)
     os._exit(1)"""
 
 
