@@ -80,7 +80,7 @@ class Wire:
 def tapped(**settings: Mapping[str, Any]) -> Iterator[Wire]:
     """Record what the sites of `testing.run` send."""
     found, configured = Wire(settings), testing._site_config
-    start, submit, tell, close = Site.start, Site.submit, Site.tell, Site.close
+    start, submit, send_event, close = Site.start, Site.submit, Site.send_event, Site.close
 
     def config(server: Any, site: str) -> SiteConfig:
         return configured(server, site).model_copy(update=settings.get(site, {}))
@@ -98,7 +98,7 @@ def tapped(**settings: Mapping[str, Any]) -> Iterator[Wire]:
 
     def told(self: Site, event: wire.Upward) -> None:
         found.texts.append(event.SerializeToString())
-        tell(self, event)
+        send_event(self, event)
 
     def closed(self: Site, farewell: wire.Farewell | None = None) -> None:
         found.texts.append(farewell.SerializeToString() if farewell else b"")
@@ -106,6 +106,6 @@ def tapped(**settings: Mapping[str, Any]) -> Iterator[Wire]:
 
     with (
         mock.patch.object(testing, "_site_config", config),
-        mock.patch.multiple(Site, start=started, submit=submitted, tell=told, close=closed),
+        mock.patch.multiple(Site, start=started, submit=submitted, send_event=told, close=closed),
     ):
         yield found

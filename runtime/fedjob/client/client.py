@@ -221,7 +221,7 @@ class Client:
         self._warnings.add(reason, message, leaves=not self.closed)
 
     def _tell(self, event: Upward) -> None:
-        self._session.rank.tell(event)
+        self._session.rank.send_event(event)
 
     def get_config(self) -> dict[str, Any]:
         """See `fedjob.get_config`."""

@@ -199,7 +199,7 @@ class ServerConnection:
         """Return whether the control stream is up."""
         return self._stream.is_connected
 
-    def tell(self, event: wire.Upward) -> None:
+    def send_event(self, event: wire.Upward) -> None:
         """Queue an event for the control stream, or for the next one if it is down. A packet may be dropped."""
         self._check_process()
         with self._changes:

@@ -107,9 +107,9 @@ class Layer:
         """See `ServerConnection.done`."""
         self._inner.done(key)
 
-    def tell(self, event: wire.Upward) -> None:
-        """See `ServerConnection.tell`."""
-        self._inner.tell(event)
+    def send_event(self, event: wire.Upward) -> None:
+        """See `ServerConnection.send_event`."""
+        self._inner.send_event(event)
 
     def close(self, farewell: wire.Farewell | None = None) -> None:
         """See `ServerConnection.close`."""

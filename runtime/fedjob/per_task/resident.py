@@ -207,7 +207,7 @@ class _ResidentRank(FirstRank):
         while self._is_current(task):
             ending = self.runner.poll()
             for event in folder.take_events():
-                self.tell(event)
+                self.send_event(event)
             if ending is not None:
                 if (answer := folder.read_answer()) is not None:
                     _check_exit(ending)

@@ -59,7 +59,7 @@ class Job:
 @pytest.fixture
 def job(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    found, made, submit, tell = Job(), testing._site_config, Site.submit, Site.tell
+    found, made, submit, send_event = Job(), testing._site_config, Site.submit, Site.send_event
 
     def config(server, site):
         return made(server, site).model_copy(update=found.settings.get("*", {}) | found.settings.get(site, {}))
@@ -71,7 +71,7 @@ def job(monkeypatch, tmp_path):
 
     def told(self, event):
         found.left += event.SerializeToString()
-        tell(self, event)
+        send_event(self, event)
 
     def record(self, event, /, **facts):
         if facts.get("purpose") == found.unwritable:
@@ -80,7 +80,7 @@ def job(monkeypatch, tmp_path):
 
     monkeypatch.setattr(testing, "_site_config", config)
     monkeypatch.setattr(Site, "submit", submitted)
-    monkeypatch.setattr(Site, "tell", told)
+    monkeypatch.setattr(Site, "send_event", told)
     monkeypatch.setattr(gate.ClientAudit, "record", record)
     return found
 
@@ -132,7 +132,7 @@ def test_what_has_no_purpose_in_the_workflow_stays(job):
     def script(got):
         line, tensors = fedjob.client.joined()._session.rank._gate, flatten({SECRET: np.ones(1)})
         with pytest.raises(LocalProtocolError, match="packet has no purpose in the workflow Swarm"):
-            line.tell(wire.Upward(packet=wire.Packet(site="b", data=SECRET.encode())))
+            line.send_event(wire.Upward(packet=wire.Packet(site="b", data=SECRET.encode())))
         for purpose, receiver in ((Purpose.ACTIVATIONS, "b"), (Purpose.PEER_MODEL, "stranger")):
             with pytest.raises(PeerFailed, match="NotAllowed"):
                 line.release(purpose, receiver, 0, "", 1)

@@ -38,7 +38,7 @@ def test_what_is_logged_after_an_answer_is_of_the_round_answered_last(monkeypatc
         client.log("loss", 0.125)
 
     told = []
-    monkeypatch.setattr(Site, "tell", lambda _, event: told.append(event))  # a simulated server drops values
+    monkeypatch.setattr(Site, "send_event", lambda _, event: told.append(event))  # a simulated server drops values
     testing.run(FedAvg(rounds=2), {"w": np.zeros(1)}, {"a": testing.Script(script)})
     logged = [(event.value.round, event.value.value) for event in told if event.HasField("value")]
     assert logged == [(0, 0.5), (0, 0.25), (1, 0.5), (1, 0.25), (1, 0.125)]

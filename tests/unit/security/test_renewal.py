@@ -147,7 +147,7 @@ def test_a_site_that_moves_and_does_not_come_back_is_lost(job: Job) -> None:
     connection = job.connection(job.of_site(ours, ours))
     job.run(rounds=1)
     wait_until(lambda: job.site().state == "Training" or job.site().stream)
-    connection.tell(wire.Upward(renewed=wire.Renewed()))
+    connection.send_event(wire.Upward(renewed=wire.Renewed()))
     connection.close()
     wait_until(lambda: job.site().stream is None)
     gone = job.site()

@@ -122,7 +122,7 @@ class Outputs(Observer):
             return
         with contextlib.suppress(FedJobError):
             if not (self._past_last_round or self._line.counters.round >= self._config.workflow["rounds"]):
-                self._line.tell(wire.Upward(delivered=wire.Delivered(reason="ScriptEnded")))
+                self._line.send_event(wire.Upward(delivered=wire.Delivered(reason="ScriptEnded")))
                 if not self._record.model_digest:
                     self._lacks_model("ScriptEnded")
                 return
@@ -171,7 +171,7 @@ class Outputs(Observer):
         with contextlib.suppress(FedJobError, JobOver):  # the script's own calls tell of it
             while (offer := self._line.wait_for(Inbox.next_offer)) is not None:
                 self._offered = True
-                self._line.tell(wire.Upward(delivered=wire.Delivered(reason=self._take(offer))))
+                self._line.send_event(wire.Upward(delivered=wire.Delivered(reason=self._take(offer))))
 
     def _take(self, offer: wire.FinalModel) -> str:
         """Store the model; return why not. Raises JobOver."""

@@ -106,18 +106,18 @@ class Gate(Layer):
         self._releases.add(Purpose(purpose), receiver, round, size_bytes, digest=digest or None)
 
     @override
-    def tell(self, event: wire.Upward) -> None:
-        """See `ServerConnection.tell`. Raises LocalProtocolError for an event without a purpose."""
+    def send_event(self, event: wire.Upward) -> None:
+        """See `ServerConnection.send_event`. Raises LocalProtocolError for an event without a purpose."""
         what = event.WhichOneof("event")
         if what == "value":
             if not self._config.withhold_metrics:
                 self._releases.add(Purpose.LOGGED_VALUE, SERVER_NAME, event.value.round, event.ByteSize())
-                self._inner.tell(event)
+                self._inner.send_event(event)
         elif what == "log" and not event.log.values:
             for warning in event.log.warnings:
                 self._warn(warning)
         elif what in ("done", "delivered") or (what == "packet" and Purpose.ACTIVATIONS in self._purposes):
-            self._inner.tell(event)  # the sender of a batch has called `release`
+            self._inner.send_event(event)  # the sender of a batch has called `release`
         else:
             raise LocalProtocolError(f"{what} has no purpose in the workflow {self._workflow}")
 
@@ -210,7 +210,7 @@ class Gate(Layer):
         if (warning.reason, warning.message) not in self._warned:
             self._releases.add(Purpose.WARNING, SERVER_NAME, self.counters.round, warning.ByteSize())
             self._warned.add((warning.reason, warning.message))
-            self._inner.tell(wire.Upward(log=wire.Log(warnings=[warning])))
+            self._inner.send_event(wire.Upward(log=wire.Log(warnings=[warning])))
 
     # ------------------------------------------------------------------------------------------------- inbound
 

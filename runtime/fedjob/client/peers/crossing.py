@@ -117,7 +117,7 @@ class Crossing:
         with self._because_of(site):
             if packets and not self._ways.post(site, packets, self._peers):
                 for packet in packets:
-                    self._line.tell(wire.Upward(packet=packet))
+                    self._line.send_event(wire.Upward(packet=packet))
 
     @contextmanager
     def _because_of(self, site: str) -> Iterator[None]:

@@ -70,8 +70,8 @@ class Messaging(Protocol):
     def now(self) -> float:
         """See `ServerConnection.now`."""
 
-    def tell(self, event: wire.Upward) -> None:
-        """See `ServerConnection.tell`."""
+    def send_event(self, event: wire.Upward) -> None:
+        """See `ServerConnection.send_event`."""
 
 
 class Line(Messaging, Protocol):
@@ -337,7 +337,7 @@ class SiteAnswers:
     def __del__(self) -> None:
         """End what is open."""
         for task in self._open.values():
-            self._line.tell(wire.Upward(done=task.announce.key))
+            self._line.send_event(wire.Upward(done=task.announce.key))
 
     def all(self) -> list[Message]:
         """See `peers.Answers.all`."""

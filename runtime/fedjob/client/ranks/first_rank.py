@@ -241,11 +241,11 @@ class FirstRank(Rank):
         logged = wire.Value(
             key=name, value=value, round=self._top.counters.round, step=-1 if step is None else step, time=time.time()
         )
-        self.tell(wire.Upward(value=logged))
+        self.send_event(wire.Upward(value=logged))
 
     @override
-    def tell(self, event: wire.Upward) -> None:
-        self._top.tell(event)
+    def send_event(self, event: wire.Upward) -> None:
+        self._top.send_event(event)
 
     @override
     def serve(self, kind: str, handler: Handler, if_gone: Mapping[str, str]) -> None:

@@ -54,7 +54,7 @@ class Rank(Protocol):
     def log(self, name: str, value: float, step: int | None) -> None:
         """Record a value on the server."""
 
-    def tell(self, event: wire.Upward) -> None:
+    def send_event(self, event: wire.Upward) -> None:
         """Send an event to the server."""
 
     def serve(self, kind: str, handler: Handler, if_gone: Mapping[str, str]) -> None:
@@ -117,7 +117,7 @@ class OtherRank(Rank):
         """Drop the value."""
 
     @override
-    def tell(self, event: wire.Upward) -> None:
+    def send_event(self, event: wire.Upward) -> None:
         """Drop the event."""
 
     @override

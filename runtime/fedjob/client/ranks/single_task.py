@@ -109,7 +109,7 @@ class _FolderConnection:
     def is_over(self, key: wire.Key) -> bool:  # noqa: ARG002
         return False  # the resident client cancels the script instead
 
-    def tell(self, event: wire.Upward) -> None:
+    def send_event(self, event: wire.Upward) -> None:
         with contextlib.suppress(OSError):  # as with a server, a logged value never fails the script
             self._folder.add_event(event)
 

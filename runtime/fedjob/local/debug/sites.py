@@ -96,8 +96,8 @@ class ScriptSite(Site):
             self.start(self._run)
 
     @override
-    def tell(self, event: wire.Upward) -> None:
-        super().tell(event)
+    def send_event(self, event: wire.Upward) -> None:
+        super().send_event(event)
         if event.HasField("value"):
             said = event.value
             step = said.step if said.step >= 0 else None

@@ -171,8 +171,8 @@ class Site:
         """See `ServerConnection.now`."""
         return self._network.now()
 
-    def tell(self, event: wire.Upward) -> None:
-        """See `ServerConnection.tell`. Logged values go nowhere."""
+    def send_event(self, event: wire.Upward) -> None:
+        """See `ServerConnection.send_event`. Logged values go nowhere."""
         for warning in event.log.warnings:
             assert self._events is not None
             self._events.job.warnings.add(warning.reason, warning.message, self.config.site)
