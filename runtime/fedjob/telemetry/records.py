@@ -400,7 +400,7 @@ class LoggedValue:
     """A scalar that a script logged: a line of metrics.jsonl. step: None if the script gave none.
 
     time: of the call, in seconds since the epoch by the site's clock; 0 in records of earlier versions. process: ID of
-    the site's process, which numbers its values from 0; "" and no number if the site runs an earlier version.
+    the site's process, which numbers its values from 0; "" and no number in records of earlier versions.
     """
 
     site: str
