@@ -43,7 +43,10 @@ def test_a_planted_mention_is_found(planted: str) -> None:
     assert history(planted)
 
 
-def test_the_changelog_of_each_release_fits_two_screens() -> None:
+def test_the_changelog_of_each_release_fits_two_screens_and_its_steps_one() -> None:
     _, *releases = re.split(r"^## ", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
     assert releases
-    assert [release.partition("\n")[0] for release in releases if len(release.split()) > 1200] == []
+    for release in releases:
+        changes, _, steps = release.partition("### Upgrade steps")
+        assert len(changes.split()) <= 1200, release.partition("\n")[0]
+        assert len(steps.split()) <= 600, release.partition("\n")[0]
