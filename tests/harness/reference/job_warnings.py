@@ -50,7 +50,7 @@ def find_reasons():
 
 
 def _constants(text):
-    return dict(re.findall(r'^([A-Z_]+) = "(\w+)"', text, re.M))
+    return dict(re.findall(r'^([A-Z_]+)(?:: Final)? = "(\w+)"', text, re.M))
 
 
 def _reason_arguments(tree):

@@ -55,7 +55,8 @@ def test_a_stricter_setting_wins_and_is_named(policy, privacy, stricter):
     "policy", [{}, sending(lastWords="ExitCode"), {**SEND, "floor": {"exchange": {"scriptLog": "Withhold"}}}]
 )
 def test_nothing_is_captured_where_the_log_is_withheld(policy):
-    assert client_of(policy, ["python", "train.py"]) == (wrapper.launch(["python", "train.py"]), {}, [])
+    command, variables, files = client_of(policy, ["python", "train.py"])
+    assert (command[4:], variables, files) == (wrapper.launch(["python", "train.py"]), {}, [])  # after the init process
 
 
 def shown(*writes, secrets=(), step_seconds=0.0):

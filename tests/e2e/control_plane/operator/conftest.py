@@ -254,6 +254,12 @@ class Kubelet:
         event = {"involvedObject": about, "reason": reason, "message": words, "type": "Warning"}
         self.kube.create(names.EVENT, self.namespace, name, **event)
 
+    def bind(self, pod: Any) -> None:
+        """Assign a pod to a node, so that it stays after its deletion until `bury`."""
+        name = pod["metadata"]["name"]
+        binding = {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name}, "target": {"name": "node"}}
+        self.kube.call("POST", f"{names.POD.path(self.namespace, name)}/binding", binding)
+
     def bury(self) -> None:
         """Remove the pods that are being deleted, which otherwise wait for a kubelet's confirmation."""
         for pod in self.kube.list(names.POD, self.namespace):
@@ -261,23 +267,6 @@ class Kubelet:
                 body = {"gracePeriodSeconds": 0, "propagationPolicy": "Background"}
                 with contextlib.suppress(AssertionError):
                     self.kube.call("DELETE", names.POD.path(self.namespace, pod["metadata"]["name"]), body)
-
-    @contextlib.contextmanager
-    def burying(self) -> Iterator[None]:
-        """Keep removing deleted pods inside the block, for a command that waits for their end."""
-        is_done = threading.Event()
-
-        def keep_burying() -> None:
-            while not is_done.wait(0.2):
-                self.bury()
-
-        thread = threading.Thread(target=keep_burying)
-        thread.start()
-        try:
-            yield
-        finally:
-            is_done.set()
-            thread.join()
 
 
 @pytest.fixture

@@ -326,8 +326,7 @@ def test_a_site_in_another_cluster_decides_with_the_commands(
     kubelet.run(names.SERVER, 1)
     there.run(names.CLIENT, 1)
     training.edit(cleanPodPolicy="All")
-    with there.burying():
-        at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
+    at_the_site("deny", "digits", "--reason", "no consent", "--yes", "--timeout=60s")
     until("the failure", lambda: training.status["state"] == "Failed")
     assert "reason: no consent" in str(training.status)
     until("the withdrawal", lambda: "Denied (ended)" in at_the_site("approvals", "--all"))

@@ -140,8 +140,7 @@ def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(si
     site.kubelet.run(CLIENT, 1)
     until("the script to run", lambda: "'reason': 'Running'" in str(site.site_job()["status"]))
 
-    with site.kubelet.burying():
-        denied = site.ask("deny", "digits", "--reason", "no consent 🛑", answer="y")
+    denied = site.ask("deny", "digits", "--reason", "no consent 🛑", answer="y")
     assert "has stopped the job's script, and tells the hub: denied by limited; reason: no consent" in denied
     until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
     until("the author to be told", lambda: "reason: no consent 🛑" in str(job.status["sites"]))
@@ -212,8 +211,7 @@ def test_a_job_that_is_approved_changed_denied_and_allowed_again(
 
     site.kubelet.run(SERVER, 1)
     site.kubelet.run(CLIENT, 1)
-    with site.kubelet.burying():
-        site.run("deny", "digits", "--reason", "not yet", "--yes", PATIENT)
+    site.run("deny", "digits", "--reason", "not yet", "--yes", PATIENT)
     until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
     assert site.view()["state"]["decided"]["reason"] == "not yet"
     assert "--lift-denial" in site.run("approve", "digits", "--digest", first, code=3).stderr
