@@ -207,3 +207,10 @@ def test_the_sites_limits_and_grant_outlast_upgrades_of_both_charts(hub: Hub) ->
         assert "fedjob-operator" in granted
     hub.submit("still-too-long", job_spec(rounds=6))
     assert "6 exceeds 5" in hub.verdict("still-too-long")["message"]
+
+
+def test_the_policy_loses_the_condition_that_fixed_its_default(hub: Hub) -> None:
+    until(
+        "the new status",
+        lambda: "LastWordsDefault" not in json.dumps(hub.admin.get(names.SITE_POLICY, SITE, "default")),
+    )

@@ -163,10 +163,10 @@ def of_the_operator(watching: Prometheus, namespace: str, until: Any) -> None:
     """Check the operator's series about itself and about the job."""
     assert watching.query("fedjob_operator_leader") == {(): 1}
     mine = f'{{job_namespace="{namespace}", federated_job="digits"}}'
-    until("the round", lambda: watching.query(f"fedjob_job_round{mine}") == {("digits", namespace, namespace): 2})
-    assert watching.query(f"fedjob_job_rounds_target{mine}") == {("digits", namespace, namespace): 3}
+    until("the round", lambda: watching.query(f"fedjob_job_round{mine}") == {("digits", namespace): 2})
+    assert watching.query(f"fedjob_job_rounds_target{mine}") == {("digits", namespace): 3}
     assert watching.query(f'fedjob_job_condition{{job_namespace="{namespace}", type="ServerReady"}}') == {
-        ("digits", namespace, namespace, "Ready", "True", "ServerReady"): 1
+        ("digits", namespace, "Ready", "True", "ServerReady"): 1
     }
     assert watching.query(f'sum(fedjob_jobs{{job_namespace="{namespace}"}})') == {(): 1}
     assert watching.query('fedjob_reconcile_total{controller="hub", result=~"success|requeue"} > 0')
