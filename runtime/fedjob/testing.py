@@ -153,7 +153,7 @@ def _serve(config: ServerConfig, network: Network, rounds: _Rounds) -> tuple[int
     limits = replace(limits_of(spec), wait_seconds=0.0, start_seconds=math.inf, active_seconds=math.inf)
     names, required = sorted(network.sites), frozenset(spec.required_sites)
     coordinator = MortalCoordinator(
-        network, names, required, limits, config.state, evaluators=spec.evaluators, kinds=kinds
+        network, names, required, limits, config.state, evaluators=spec.evaluators, attempt=config.attempt, kinds=kinds
     )
     with closing(coordinator):
         job = new_run(config, coordinator)

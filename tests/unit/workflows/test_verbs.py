@@ -11,7 +11,7 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from fedjob import FLModel, JobFailed, ReceiveTimeout, testing
+from fedjob import FLModel, JobFailed, ReceiveTimeout, algorithms, testing
 from fedjob.algorithms import WORKFLOWS
 from fedjob.api import Exchange
 from fedjob.api.limits import TASKS_OF_A_SITE
@@ -48,6 +48,7 @@ def listed(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setitem(WORKFLOWS, "Toy", TOY)
     monkeypatch.setattr(custom, "UserWorkflow", loaded)
+    monkeypatch.setattr(algorithms, "upgrade_custom", TOY.upgrade)  # the toy keeps its own state
 
 
 def toy_with(server: Any, client: Any) -> Algorithm:
