@@ -254,12 +254,6 @@ class Kubelet:
         event = {"involvedObject": about, "reason": reason, "message": words, "type": "Warning"}
         self.kube.create(names.EVENT, self.namespace, name, **event)
 
-    def bind(self, pod: Any) -> None:
-        """Assign a pod to a node, so that it stays after its deletion until `bury`."""
-        name = pod["metadata"]["name"]
-        binding = {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name}, "target": {"name": "node"}}
-        self.kube.call("POST", f"{names.POD.path(self.namespace, name)}/binding", binding)
-
     def bury(self) -> None:
         """Remove the pods that are being deleted, which otherwise wait for a kubelet's confirmation."""
         for pod in self.kube.list(names.POD, self.namespace):

@@ -16,6 +16,7 @@ from e2e.control_plane.operator.test_acceptance import MANUAL, accepted, decide
 from e2e.control_plane.operator.test_budgets import DATA, POLICY
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
+from harness.kubernetes import fake_kubelet
 from harness.kubernetes.control_plane import ADMIN
 from harness.kubernetes.kube import until
 from harness.registry import registry
@@ -68,7 +69,7 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
 
     withdrawal = "deny", study, "--reason=no consent", "--yes"
     for pod in site.kubelet.pods(CLIENT):
-        site.kubelet.bind(pod)
+        fake_kubelet.bind(site.admin, pod, "node")  # a deleted pod then stays until it is buried
     site.run(*withdrawal, "--timeout=1s", code=4)
     until("the verdicts", lambda: {site.reason("first"), site.reason("second")} == {"NeedsApproval"})
     assert "is still stopping" in site.run(*withdrawal, "--timeout=1s", code=4).stderr
