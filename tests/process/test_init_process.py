@@ -1,5 +1,6 @@
 """The first process of a client's container, run as PID 1 of a real PID namespace."""
 
+import ast
 import json
 import shutil
 import signal
@@ -105,7 +106,13 @@ except ProcessLookupError:
     assert start(code).wait(PATIENCE_SECONDS) == 0
 
 
-@pytest.mark.parametrize("start", ["python"], indirect=True)
+def test_the_program_has_the_syntax_of_an_old_system_python():
+    [client] = add_init_process({"containers": [{"command": ["python"]}]}, PolicySpec(), lacks_shell=False)[
+        "containers"
+    ]
+    assert ast.parse(client["command"][2], feature_version=(3, 6)).body
+
+
 def test_a_script_does_not_take_a_stray_variable_for_its_rank(start):
     code = "from fedjob.api.config import read_ranks; assert read_ranks().world_size == 1"
     assert start(code, RANK="1", WORLD_SIZE="2").wait(PATIENCE_SECONDS) == 0

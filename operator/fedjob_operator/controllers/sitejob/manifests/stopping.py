@@ -23,8 +23,9 @@ from ...common.manifests.wrapper import run_python
 
 _GRACE_SECONDS: Final = 2  # the least that a kubelet grants
 
-# This program is text, so that it does not depend on the fedjob in the job's image. The kernel drops signals that PID 1
-# does not expect, so it blocks them before any slow import. The script gets its own process group, which it may signal.
+# This program is text, so that it does not depend on the fedjob in the job's image. It may run in an old system Python,
+# so it needs no more than 3.6. The kernel drops signals that PID 1 does not expect, so it blocks them before any slow
+# import. The script gets its own process group, which it may signal.
 # Arguments: the file with the client's counts, which a killed client cannot report itself, and then the command.
 _INIT: Final = f"""import _signal, os, sys
 awaited = {{_signal.SIGCHLD, _signal.SIGTERM, _signal.SIGINT, _signal.SIGQUIT, _signal.SIGHUP}}
@@ -44,11 +45,13 @@ if not script:
     except OSError as e:
         print(f"cannot start {{command[0]}}: {{e.strerror}}; check spec.trainer.command", file=sys.stderr)
         sys.exit(127)
-while (number := _signal.sigwait(awaited)) == _signal.SIGCHLD:
-    while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-        if ended[0] == script:
-            code = os.waitstatus_to_exitcode(ended[1])
-            sys.exit(code if code >= 0 else 128 - code)
+number = _signal.sigwait(awaited)
+while number == _signal.SIGCHLD:
+    ended, status = os.waitpid(-1, os.WNOHANG)
+    if ended == script:
+        sys.exit(128 + os.WTERMSIG(status) if os.WIFSIGNALED(status) else os.WEXITSTATUS(status))
+    if not ended:
+        number = _signal.sigwait(awaited)
 try:
     os.kill(-1, _signal.SIGKILL)
     import json
@@ -57,7 +60,10 @@ try:
 finally:
     os._exit(128 + number)"""
 # For an image without python3 on its PATH. When PID 1 exits, the kernel kills the rest of the container.
-_SHELL_INIT: Final = 'shift; trap "exit 143" TERM INT QUIT HUP; "$@" & wait $!'
+_SHELL_INIT: Final = f"""shift
+trap "exit 143" TERM INT QUIT HUP
+/bin/sh -c 'export {COMMAND_PID_VARIABLE}=$$; exec "$@"' sh "$@" &
+wait $!"""
 
 
 def add_init_process(pod: Mapping[str, Any], policy: PolicySpec, *, lacks_shell: bool) -> dict[str, Any]:
