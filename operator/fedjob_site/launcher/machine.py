@@ -34,6 +34,9 @@ class Delegate(Protocol):
     def describe_activity(self, pod: Raw) -> str:
         """Return where a pod's script is, for its status."""
 
+    def may_run_script(self, pod: Raw) -> bool:
+        """Return whether a pod's script may still run elsewhere."""
+
     async def follow(self) -> None:
         """Serve the pods, until cancelled."""
 

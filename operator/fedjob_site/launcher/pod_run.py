@@ -87,6 +87,7 @@ class PodRun:
             await self._start(self._container, partial(self._check_and_prepare, image, gpus))
             log.info("started a container", extra={"object": self._name, "gpus": gpus})
         await self._follow()
+        await self._await_cancellation()
         return statuses.ended(self._read(), await self._conclude(), _now())
 
     # --------------------------------------------------------------------------------------------------- starting
@@ -219,6 +220,11 @@ class PodRun:
                 await asyncio.sleep(_TICK_SECONDS)
         finally:
             disk_check.cancel()
+
+    async def _await_cancellation(self) -> None:
+        """Keep a deleted pod running until its batch job is gone, as its end tells people that the script has stopped."""
+        while self._delegate is not None and self._is_deleted() and self._delegate.may_run_script(self._pod):
+            await asyncio.sleep(_TICK_SECONDS)
 
     async def _enforce_disk_limit(self) -> None:
         while True:

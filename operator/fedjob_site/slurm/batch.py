@@ -99,6 +99,11 @@ class Batch:
         """Return the mount that the resident client and the script share."""
         return Bind(self.folder / "tasks", queue_files.TASKS_MOUNT, read_only=False)
 
+    @property
+    def has_batch_job(self) -> bool:
+        """Whether a batch job may be queued or running."""
+        return self._read_record() is not None
+
     def awaits_submission(self) -> bool:
         """Return whether the resident client asks for a task that is due to be submitted."""
         record = self._read_record()
@@ -129,7 +134,7 @@ class Batch:
             (self.folder / "request" / queue_files.REQUEST_FILE).unlink()
         if (record := self._read_record()) is not None:
             await self._discard(record)
-        return self._read_record() is None
+        return not self.has_batch_job
 
     async def _submit(self, record: _Record, prepare: Prepare) -> None:
         self._due = time.monotonic() + _SUBMIT_PAUSE_SECONDS

@@ -78,6 +78,10 @@ class Batches:
         """See `Delegate.describe_activity`."""
         return self._find_batch(self._find_key(pod)).activity
 
+    def may_run_script(self, pod: Raw) -> bool:
+        """See `Delegate.may_run_script`."""
+        return self._find_batch(self._find_key(pod)).has_batch_job
+
     async def follow(self) -> None:
         """See `Delegate.follow`. Each folder has a task of its own, as a call of Slurm may take minutes."""
         serving: dict[str, asyncio.Task[None]] = {}

@@ -301,9 +301,8 @@ def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_load
 
         decide("deny", approval, "--reason=no consent", "--yes", "--timeout=60s")
         assert not (machine.host.find_processes(SUPERVISOR) if machine else job.pods(names.CLIENT))
+        assert not daemons.list_batch_jobs(slurm.host)
         job.wait("to wait for a new approval", lambda: "no consent" in str(job.raw["status"]["sites"]))
-        if kind == "slurm":
-            until("an empty queue", lambda: not daemons.list_batch_jobs(slurm.host))
         assert job.completed_rounds == 0
         assert [path for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000] == []
 
