@@ -222,7 +222,7 @@ metrics:
 
 networkPolicy:
   # Admit no connections to the site's operator except scrapes from `metrics.scrapeFrom`. Its own connections are not
-  # restricted. The pods of jobs always have a NetworkPolicy.
+  # restricted. Also deny all traffic to scripts by default. Each pod of a job always has its own NetworkPolicy.
   enabled: true
   # DNS servers that the pods of jobs may query, as peers of a NetworkPolicy. The kube-dns entry stands for the cluster's
   # DNS service, including NodeLocal DNSCache, Cloud DNS for GKE and OpenShift's. If names do not resolve, add an ipBlock
