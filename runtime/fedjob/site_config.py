@@ -8,6 +8,7 @@ from pathlib import Path
 
 from .api import PolicySpec, SiteJobSpec
 from .api.config import Charged, LogFormat, SiteConfig, exchanged, restrictions
+from .api.v1alpha1.privacy import has_keys
 from .api.v1alpha1.workflows.custom import code_in
 from .privacy.settings import protections
 from .trust.policy.assignment import copy_same_named
@@ -59,6 +60,7 @@ def build_site_config(
     fields |= exchanged(assignment.exchange, privacy)
     fields |= protections(privacy, workflow, len(assignment.sites), assignment.examples, charged)
     fields |= restrictions(workflow, privacy, policy)
+    fields["require_encryption"] = has_keys(workflow, privacy)  # not a restriction, which would restart running scripts
     if not placement.has_site_keys:
         fields["peer_keys"] = ()
 

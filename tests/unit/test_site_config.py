@@ -73,6 +73,7 @@ NOT_IN_CONFIG = {
     "deliverModel",
     "exchange.maxBytes",
     "job.earlierRounds",
+    "privacy.peerEncryption",
     "restarts",
     "study",
     "submitter",

@@ -204,7 +204,7 @@ class SiteConfig(_Config):
     withhold_metrics: bool = False
     job_withholds_metrics: bool = False  # at all sites, so that no mean lacks this one
     min_sites: int = 1
-    require_encryption: bool = False  # only a client of fedjob 0.5 reads it; later ones always encrypt
+    require_encryption: bool = False  # true wherever sites have keys; without it, a client of 0.5 accepts plaintext
     peer_keys: tuple[PeerKey, ...] = ()
     require_audit: bool = False  # nothing leaves unless it is in the file of AUDIT_VARIABLE
     forbid_deltas: bool = False

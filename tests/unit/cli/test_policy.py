@@ -207,13 +207,15 @@ def test_a_local_run_gives_each_site_its_policy_and_names_what_it_cannot_apply(c
     origin = {"from": {"hubs": ["x"], "namespaces": ["x"], "submitters": ["x"]}}
     rule = checking("submitter.name == 'x'", approval="Manual", workflows=["Swarm"], **origin)
     pins = {"keys": [{"site": "b", "fingerprint": "sha256:" + "0" * 64}]}
-    Path("own.yaml").write_text(json.dumps({**POLICY, "rules": [rule], "peers": pins, "pods": {"stateClaim": "s"}}))
+    own = {"peers": pins, "pods": {"stateClaim": "s"}, "limits": {"exchange": {"losslessDeltas": "Forbid"}}}
+    Path("own.yaml").write_text(json.dumps({**POLICY, "rules": [rule], **own}))
     Path("rest.yaml").write_text(json.dumps({"rules": [{**RULE, "workflows": ["Swarm"]}]}))
     job = loads(JOB.replace("{rounds", "{type: Swarm, rounds").replace('image: "reg.example/digits:1", ', ""))
     found = for_run(["a=own.yaml", "rest.yaml"], job)
     with prepared(Run(job, Path("runs/01").resolve(), Path.cwd(), {"ct": Path()}, policies=found), resume=False) as run:
         configs = [read_site(str(run.keys / f"{site}.json")) for site in "ab"]
-    assert [config.require_encryption for config in configs] == [True, False]
+    assert [config.forbid_deltas for config in configs] == [True, False]
+    assert all(config.require_encryption for config in configs)
     assert configs[0].peer_keys == ()
     said = capsys.readouterr().err
     assert all(part in said for part in ("images", "from.hubs", "read submitter", "manual approval", "peers.keys"))
