@@ -102,7 +102,7 @@ def _describe_denial(state: State, stop_remedy: str | None) -> Standing:
         danger = "The job still runs and can send results, because the site does not respond."
         return Standing("Still running", "bad", f"{danger} {text} Ask the site's administrator now to {stop_remedy}")
     if stop_remedy is not None:
-        done = "The site does not respond, so the console has stopped the program itself."
+        done = "The site does not respond, so the console has stopped the program itself. It ends within a minute."
         return Standing("Stopped", "bad", f"{done} {text}")
     if not state.is_confirmed:
         waiting = "The site has not confirmed this yet, so the job may still be running."

@@ -231,7 +231,7 @@ def _describe_verdict(request: Request, outcome: Outcome) -> tuple[str, int]:
     if outcome.decision == "Denied" and state.is_stopping:
         return deciding_studies.explain_unfinished_stop(request, [outcome.job]), EXIT_TIMEOUT
     if outcome.decision == "Denied" and state.reason == DENIED:
-        action = "has stopped the job's script" if outcome.was_running else "refuses the job"
+        action = "stops the job's script" if outcome.was_running else "refuses the job"
         return f"the site's operator {action}, and tells the hub: {message}", 0
     if summary.digest != outcome.digest:
         again = request.place.write_command("approvals", summary.site_job)

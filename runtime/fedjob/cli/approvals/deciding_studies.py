@@ -74,7 +74,7 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
         )
 
     async def work(site: Site) -> str:
-        """Return why a script of the study may still run, "" if none does."""
+        """Return why a script of the study may still run, "" if the operator reports none."""
         is_recorded = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
         done = (
             f"withdrew {terms.id} and any other version of the study"
@@ -97,7 +97,7 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
         say(problem, err=True)
         return EXIT_TIMEOUT
     proviso = "an update that a script was sending may still arrive, and the audit log lists it"
-    say(f"the site's operator has applied the withdrawal, and no script of the study runs; {proviso}", err=True)
+    say(f"the site's operator has applied the withdrawal; {proviso}", err=True)
     return 0
 
 

@@ -141,7 +141,7 @@ def test_an_approver_approves_exactly_what_was_shown_and_denies_a_running_job(si
     until("the script to run", lambda: "'reason': 'Running'" in str(site.site_job()["status"]))
 
     denied = site.ask("deny", "digits", "--reason", "no consent 🛑", answer="y")
-    assert "has stopped the job's script, and tells the hub: denied by limited; reason: no consent" in denied
+    assert "stops the job's script, and tells the hub: denied by limited; reason: no consent" in denied
     until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
     until("the author to be told", lambda: "reason: no consent 🛑" in str(job.status["sites"]))
     by_a_person = [each for each in site.decisions() if each.get("approver")]

@@ -74,7 +74,7 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
     until("the verdicts", lambda: {site.reason("first"), site.reason("second")} == {"NeedsApproval"})
     assert "is still stopping" in site.run(*withdrawal, "--timeout=1s", code=4).stderr
     until("the pods to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
-    assert "no script of the study runs" in site.run(*withdrawal, PATIENT).stderr
+    assert "has applied the withdrawal" in site.run(*withdrawal, PATIENT).stderr
     assert "(withdrawn study, " in site.run("approvals").stdout
     until("the log to have their ends", lambda: list_ended() == {"first", "second"})
     last, _ = json.loads(site.run("approvals", "--history", "first", "-o", "json").stdout)["records"]
