@@ -22,7 +22,7 @@
 {{- $steps := last . }}
 {{- if $values.compatibilityVersion }}
 {{- $why := "compatibilityVersion no longer exists, so delete it. New jobs wait for every site's decision unless they set startWhen to Quorum." }}
-{{- $_ := include "fedjob.addStep" (list $steps $why "--set compatibilityVersion=") }}
+{{- $_ := include "fedjob.addStep" (list $steps $why "--set-string compatibilityVersion=") }}
 {{- end }}
 {{- with $values.controllers }}
 {{- $_ := include "fedjob.addStep" (list $steps "controllers no longer exists, so delete it." "--set controllers=") }}

@@ -131,7 +131,7 @@ def test_a_hub_of_0_1_can_choose_the_current_defaults(release: Release) -> None:
 def test_removed_values_must_be_emptied(release: Release, how: str) -> None:
     release.install("fedjob", [releases.V0_5], NO_CRDS, "--set=compatibilityVersion=0.5,controllers={hub,site}")
     flags = read_flags(release.upgrade, "fedjob", how)
-    assert flags == ["--set", "compatibilityVersion=", "--set", "controllers="]
+    assert flags == ["--set-string", "compatibilityVersion=", "--set", "controllers="]
     assert summarize(release.upgrade("fedjob", how, *flags)) == CURRENT
     assert summarize(release.upgrade("fedjob", how)) == CURRENT
 
