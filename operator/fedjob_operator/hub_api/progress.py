@@ -211,7 +211,7 @@ def answer(job: Raw, attempt: int) -> dict[str, Any]:
     """Return the response to a report: whether to pause, whether to wait for sites, and which sites are out.
 
     attempt: the server's. The status of another attempt says nothing about departed sites, but a revocation
-    holds for all attempts. Revoked sites are among the departed too, which is all that older servers read.
+    holds for all attempts. Revoked sites are among the departed too.
     """
     status: Raw = job.get("status") or {}
     sites = status.get("sites") or () if status.get("attempt") == attempt else ()

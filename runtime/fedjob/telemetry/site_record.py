@@ -106,7 +106,7 @@ def of_message(text: str) -> SiteRecord | None:
 
 
 def of_scrape(text: str) -> SiteRecord | None:
-    """Return the counts in the metrics of a client; None for one of an earlier release."""
+    """Return the counts in the metrics of a client; None if it has none."""
     keys, found = {"rounds": "rounds", "up": "bytesSent", "down": "bytesReceived"}, {}
     for rounds, direction, value in _SERIES.findall(text[:RECORD_BYTES]):
         try:

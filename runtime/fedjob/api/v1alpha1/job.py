@@ -967,7 +967,7 @@ class FederatedJob(Part):
     def untracked(self) -> "FederatedJob":
         """Return the same job without trackers, study, startWhen and resumeAfterAttempt, for its server.
 
-        The server needs none of them, and earlier servers reject them.
+        The server needs none of them.
         """
         unset = dict.fromkeys(("tracking", "study", "start_when", "resume_after_attempt"))
         spec = self.spec.model_copy(update=unset)

@@ -108,7 +108,7 @@ async def choose_model(volume: Volume, *, best: bool) -> tuple[str, FinalModel]:
         return BEST_FILE, FinalModel(found.digest, found.size)
     if not status.model.digest:
         name = volume.job["metadata"]["name"]
-        raise ClusterError(f"{name} has no final model: its workflow makes none, or its server was of an older version")
+        raise ClusterError(f"{name} has no final model: its workflow makes none")
     return MODEL_FILE, status.model
 
 
