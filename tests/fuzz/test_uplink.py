@@ -58,6 +58,8 @@ ACCEPTED = wire.Reply(verdict=wire.Verdict(accepted=True))
 class Liar:
     """A server that sends what the test provides, and ends the job after `CALLS` calls."""
 
+    granted_connections = 1
+
     def __init__(self) -> None:
         self.say((), (), ())
 
@@ -84,11 +86,18 @@ class Liar:
             listening_for_results.cancel()
         yield END
 
-    async def fetch(self, _peer: str | None, _wanted: wire.Wanted) -> AsyncIterator[bytes]:
-        """Send the given chunks for any request."""
+    def reserve(self, _peer: str | None, _demand: wire.Demand) -> wire.Grant:
+        """Grant the least that a download needs."""
+        return wire.Grant(window=4, connections=self.granted_connections)
+
+    async def fetch_ranges(self, _peer: str | None, requests: AsyncIterator[wire.Wanted]) -> AsyncIterator[bytes]:
+        """Send the given chunks for any request, and end the stream."""
+        await anext(requests, None)
         self._called()
         for c in self._pieces:
             yield c.SerializeToString()
+
+    fetch = submit_ranges = NotImplemented  # a client does not call them for a small model
 
     async def submit(self, _peer: str | None, _frames: AsyncIterator[Any]) -> AsyncIterator[wire.Reply]:
         """Send the given replies for any upload."""
