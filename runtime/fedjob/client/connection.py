@@ -37,6 +37,7 @@ from .link.uploader import Uploader
 __all__ = ["JobOver", "ServerConnection", "Take"]
 
 T = TypeVar("T")
+_DEPARTURE_SECONDS = 5.0  # for an unsupported server to take this site's notice, during which the script waits
 
 
 class ServerConnection:
@@ -266,7 +267,7 @@ class ServerConnection:
             return
         # The site may withhold the script's error, but this text has only the two versions.
         with contextlib.suppress(TransportError):
-            say_final(self._endpoint.channel, self._attempt, UNSUPPORTED_VERSION, why)
+            say_final(self._endpoint.channel, self._attempt, UNSUPPORTED_VERSION, why, _DEPARTURE_SECONDS)
         raise RemoteProtocolError(why)
 
     def _put_in_inbox(self, event: wire.Downward) -> None:

@@ -65,14 +65,14 @@ class Channel:
         self._closed = False
         self.link = Link()
 
-    def attend(self, events: Iterator[wire.Upward]) -> Iterator[wire.Downward]:
-        """Open the control stream and yield the server's messages."""
+    def attend(self, events: Iterator[wire.Upward], timeout_seconds: float | None = None) -> Iterator[wire.Downward]:
+        """Open the control stream and yield the server's messages. timeout_seconds: for the whole call."""
         began = time.monotonic()
         with self._connection() as connection:
             # After a failed call, as when the server starts last, gRPC has connected before the next one succeeds.
             round_trips = 1 if connection.tried else _OPENING_ROUND_TRIPS
             connection.tried = True
-            for event in mapped(connection.attend(events)):
+            for event in mapped(connection.attend(events, timeout=timeout_seconds)):
                 if self.link.far is None:
                     self.link.far = time.monotonic() - began > round_trips * _FAR_SECONDS
                 yield event
@@ -279,12 +279,12 @@ def hello(attempt: int, introduction: bytes = b"", *, script_log: bool = False) 
     return wire.Upward(hello=said)
 
 
-def say_final(channel: Channel, attempt: int, reason: str, message: str) -> None:
+def say_final(channel: Channel, attempt: int, reason: str, message: str, timeout_seconds: float | None = None) -> None:
     """Report on behalf of a site that it has no restarts left.
 
     Returns once the server has recorded it or the job has ended. Raises TransportError if neither is certain.
     """
     farewell = wire.Farewell(reason=reason, message=legible(message), final=True)
     said = (hello(attempt), wire.Upward(farewell=farewell))
-    for _ in channel.attend(iter(said)):
+    for _ in channel.attend(iter(said), timeout_seconds):
         pass  # the server closes the stream once it has read everything
