@@ -54,6 +54,70 @@ def test_a_masked_job_on_podman_and_slurm_gives_the_bytes_of_a_local_run(consort
         assert job.model() == expected
 
 
+_CONNECTS_WHEN_STOPPED = f"""
+import signal, threading
+import numpy, fedjob
+from fedjob import Client
+stopped = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+print("loading the data", flush=True)
+stopped.wait()
+{STEADY}"""
+
+
+@contextlib.contextmanager
+def requiring_approval(consortium, machine):
+    """Give the cluster's site, or else a machine, a policy under which every job waits for a person."""
+    rule = {"name": "manual", "images": [{"repository": IMAGE.rpartition(":")[0]}], "inlineCode": "Allow"}
+    rules = [rule | {"anyEnv": True}]
+    if machine is None:
+        place = names.SITE_POLICY, TEAM, "default"
+        before = consortium.cluster.admin.get(*place)["spec"]["rules"]
+        consortium.cluster.admin.patch(*place, {"spec": {"rules": rules}})
+        try:
+            yield
+        finally:
+            consortium.cluster.admin.patch(*place, {"spec": {"rules": before}})
+        return
+    usual = machine.host.write("usual.yaml", (machine.home / "site.yaml").read_text())
+    settings = yaml.safe_load(usual.read_text())
+    settings["policy"]["rules"] = rules
+    machine.run("apply", machine.host.write("manual.yaml", yaml.safe_dump(settings)))
+    try:
+        yield
+    finally:
+        machine.run("apply", usual)
+
+
+# It needs the machines' registries, which the later tests end with a reboot.
+@pytest.mark.security
+@pytest.mark.parametrize("kind", ["cluster", "podman", pytest.param("slurm", marks=pytest.mark.nightly)])
+def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_loads(consortium, podman, slurm, kind):
+    machine = {"cluster": None, "podman": podman, "slurm": slurm}[kind]
+    decide = machine.run if machine else lambda *words: podman.run_at_hub(*words, "-n", TEAM)
+    image = consortium.pin_image(machine)
+    study = {"title": f"Withdrawn at {kind}", "scope": {"maxJobs": 2}}
+    sites = {machine.name if machine else IN_CLUSTER: None}
+    document = describe_job("late", image, _CONNECTS_WHEN_STOPPED, sites, study=study)
+
+    def is_loading():
+        return "loading the data" in machine.read_logs(job.name) if machine else job.printed(IN_CLUSTER, "loading")
+
+    with requiring_approval(consortium, machine), consortium.submit(document) as job:
+        job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
+        digest = json.loads(decide("approvals", job.name, "-o", "json"))["studyApproval"]["digest"]
+        [approval] = set(re.findall(r"study-\w+", decide("approve", job.name, "--digest", digest, "--timeout=60s")))
+        job.wait("to load its data", is_loading)
+        volume = job.run.parent
+
+        decide("deny", approval, "--reason=no consent", "--yes", "--timeout=60s")
+        assert not (machine.host.find_processes(SUPERVISOR) if machine else job.pods(names.CLIENT))
+        assert not daemons.list_batch_jobs(slurm.host)
+        job.wait("to wait for a new approval", lambda: "no consent" in str(job.raw["status"]["sites"]))
+        assert job.completed_rounds == 0
+        assert [path for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000] == []
+
+
 @pytest.mark.nightly
 @pytest.mark.timeout(1500)
 def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_services_are_killed(
@@ -242,69 +306,6 @@ def test_a_denial_stops_a_job_without_the_service_and_no_interruption_costs_a_re
         until("both confirmations", lambda: all("not confirmed" not in str(site.read_status()) for site in sites), 120)
         assert [site.count_starts(job, 0) for site in sites] == [2, 2]
         assert [each.get("restarts", 0) for each in job.raw["status"]["sites"]] == [0, 0]
-
-
-_CONNECTS_WHEN_STOPPED = f"""
-import signal, threading
-import numpy, fedjob
-from fedjob import Client
-stopped = threading.Event()
-signal.signal(signal.SIGTERM, lambda *_: stopped.set())
-print("loading the data", flush=True)
-stopped.wait()
-{STEADY}"""
-
-
-@contextlib.contextmanager
-def requiring_approval(consortium, machine):
-    """Give the cluster's site, or else a machine, a policy under which every job waits for a person."""
-    rule = {"name": "manual", "images": [{"repository": IMAGE.rpartition(":")[0]}], "inlineCode": "Allow"}
-    rules = [rule | {"anyEnv": True}]
-    if machine is None:
-        place = names.SITE_POLICY, TEAM, "default"
-        before = consortium.cluster.admin.get(*place)["spec"]["rules"]
-        consortium.cluster.admin.patch(*place, {"spec": {"rules": rules}})
-        try:
-            yield
-        finally:
-            consortium.cluster.admin.patch(*place, {"spec": {"rules": before}})
-        return
-    usual = machine.host.write("usual.yaml", (machine.home / "site.yaml").read_text())
-    settings = yaml.safe_load(usual.read_text())
-    settings["policy"]["rules"] = rules
-    machine.run("apply", machine.host.write("manual.yaml", yaml.safe_dump(settings)))
-    try:
-        yield
-    finally:
-        machine.run("apply", usual)
-
-
-@pytest.mark.security
-@pytest.mark.parametrize("kind", ["cluster", "podman", pytest.param("slurm", marks=pytest.mark.nightly)])
-def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_loads(consortium, podman, slurm, kind):
-    machine = {"cluster": None, "podman": podman, "slurm": slurm}[kind]
-    decide = machine.run if machine else lambda *words: podman.run_at_hub(*words, "-n", TEAM)
-    image = consortium.pin_image(machine)
-    study = {"title": f"Withdrawn at {kind}", "scope": {"maxJobs": 2}}
-    sites = {machine.name if machine else IN_CLUSTER: None}
-    document = describe_job("late", image, _CONNECTS_WHEN_STOPPED, sites, study=study)
-
-    def is_loading():
-        return "loading the data" in machine.read_logs(job.name) if machine else job.printed(IN_CLUSTER, "loading")
-
-    with requiring_approval(consortium, machine), consortium.submit(document) as job:
-        job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
-        digest = json.loads(decide("approvals", job.name, "-o", "json"))["studyApproval"]["digest"]
-        [approval] = set(re.findall(r"study-\w+", decide("approve", job.name, "--digest", digest, "--timeout=60s")))
-        job.wait("to load its data", is_loading)
-        volume = job.run.parent
-
-        decide("deny", approval, "--reason=no consent", "--yes", "--timeout=60s")
-        assert not (machine.host.find_processes(SUPERVISOR) if machine else job.pods(names.CLIENT))
-        assert not daemons.list_batch_jobs(slurm.host)
-        job.wait("to wait for a new approval", lambda: "no consent" in str(job.raw["status"]["sites"]))
-        assert job.completed_rounds == 0
-        assert [path for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000] == []
 
 
 @pytest.mark.nightly
