@@ -47,10 +47,8 @@ def test_an_engine_isolates_scripts_and_gives_the_same_bytes_through_a_proxy_and
         site.await_training(job, 0)
         site.host.kill(SUPERVISOR)
         site.await_training(job, 0, starts=2)
-        assert (
-            len([pid for pid in site.host.find_processes(SCRIPT_PROCESS) if proc.command(pid)[0].endswith("python")])
-            == 1
-        )
+        commands = map(proc.command, site.host.find_processes(SCRIPT_PROCESS))
+        assert sum(words[0].endswith("python") and words[1] == "train.py" for words in commands) == 1
         site.gate.let(1)
         site.await_training(job, 1)
         site.reboot()

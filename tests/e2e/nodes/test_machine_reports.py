@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import time
 from datetime import datetime
 from pathlib import Path
 
@@ -114,13 +115,14 @@ def test_with_full_each_text_has_its_audit_entry_and_the_log_still_stays(consort
         assert {"Warning", "Farewell"} <= {each["purpose"] for each in entries}
 
 
-SLOW_TO_STOP = """
-import signal, sys, time
-def linger(*_):
-    time.sleep(3)
-    print("last sign of life", time.time(), flush=True)
-    sys.exit(0)
-signal.signal(signal.SIGTERM, linger)
+IGNORES_SIGTERM = """
+import signal, threading, time
+def beat():
+    while True:
+        print("sign of life", time.time(), flush=True)
+        time.sleep(0.05)
+threading.Thread(target=beat, daemon=True).start()
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
 """
 
 
@@ -132,9 +134,10 @@ def test_the_audit_log_ends_a_denied_run_when_its_script_has_exited(consortium, 
         return [entry for entry in map(json.loads, log.splitlines()) if entry["chain"].startswith("operator")]
 
     machine.gate.let(0)
-    with consortium.submit(describe_job("slow", IMAGE, SLOW_TO_STOP + STEADY, {machine.name: DATA})) as job:
+    with consortium.submit(describe_job("slow", IMAGE, IGNORES_SIGTERM + STEADY, {machine.name: DATA})) as job:
         machine.await_training(job, 0)
         machine.run("deny", job.name, "--reason=consent", "--yes")
+        returned = time.time()
         [end] = until("the end", list_ends)
-        [alive] = re.findall(r"last sign of life (\S+)", machine.read_logs(job.name))
-    assert datetime.fromisoformat(end["time"]).timestamp() > float(alive)
+        *_, alive = re.findall(r"sign of life ([\d.]+)", machine.read_logs(job.name))
+    assert float(alive) < min(returned, datetime.fromisoformat(end["time"]).timestamp())

@@ -151,7 +151,9 @@ def test_the_log_of_a_far_script_is_shown_while_it_hangs_after_a_withdrawal_and_
     assert re.fullmatch(rf".*{FAR}: .*limits.exchange.scriptLog: Send.*\n", logs())
     with far.having(SENDS_LOG):
         until("the unfinished line", lambda: logs() == f"{FAR}  loading\n{FAR}  stuck at 3%\n", 120.0)
-    until("the note", lambda: "since it stopped" in logs(), 120.0)
+        sending = scripts.uids(CLIENT)
+    until("a run that sends no log", lambda: scripts.uids(CLIENT) - sending and scripts.printed(FAR, "loading"), 120.0)
+    assert logs().count("stuck at 3%") == 1
     with far.having(SENDS_LOG), ThreadPoolExecutor() as pool:
         until("the next run", lambda: logs().count("stuck at 3%") == 2, 120.0)
         followed = pool.submit(logs, "--follow --tail 1")

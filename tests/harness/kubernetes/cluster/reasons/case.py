@@ -9,7 +9,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -212,7 +212,8 @@ def killed(role: str) -> Callable[[Submitted], float]:
         trains(job)
         began = time.time()
         for pid in pids(job, role):
-            os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # it has ended with the first process
+                os.kill(pid, signal.SIGKILL)
         return began
 
     return act
