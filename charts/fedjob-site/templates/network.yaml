@@ -1,4 +1,4 @@
-{{- if .Values.networkPolicy.enabled }}
+{{- if dig "enabled" true (.Values.networkPolicy | default dict) }}
 # A script's own NetworkPolicy is deleted with its SiteJob, before its pod has ended. This one leaves that pod no network.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

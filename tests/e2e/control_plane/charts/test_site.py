@@ -110,7 +110,8 @@ def test_a_users_labels_are_on_every_object_and_never_instead_of_the_charts(helm
         "hub.register=true,rbac.grant=true",
     )
     found = helm.template("fedjob-site", "-f", values, *more, namespace="hospital-a")
-    assert {o["kind"] for o in found} == {"SitePolicy", "FederatedSite", "PersistentVolumeClaim", "Role", "RoleBinding"}
+    kinds = {"SitePolicy", "FederatedSite", "PersistentVolumeClaim", "Role", "RoleBinding", "NetworkPolicy"}
+    assert {o["kind"] for o in found} == kinds
     for one_of in found:
         labels = one_of["metadata"]["labels"]
         assert (labels["team"], labels["app.kubernetes.io/name"]) == ("a", "fedjob-site")

@@ -26,7 +26,7 @@ SCRAPES = [{
 
 def access(objects: list[Any]) -> tuple[Any, Any, bool, bool]:
     """Return who may scrape the operator and the clients, and whether each has annotations."""
-    policy, pod = one(objects, "NetworkPolicy")["spec"], one(objects, "Deployment")["spec"]["template"]
+    policy, pod = one(objects, "NetworkPolicy", "operator")["spec"], one(objects, "Deployment")["spec"]["template"]
     assert policy["policyTypes"] == ["Ingress"]
     assert policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     return (
@@ -67,7 +67,8 @@ def test_monitors_that_cannot_work_are_refused(helm: Helm, options: tuple[str, .
 def test_a_site_in_the_hubs_cluster_gets_the_alerts_about_its_jobs(helm: Helm) -> None:
     book = "--set=site.name=a,metrics.prometheusRule.runbookUrl=https://docs.example.com/site"
     objects = helm.template("fedjob-site", FROM, MONITORS, book, namespace="ward")
-    assert not {"NetworkPolicy", "Service", "ServiceMonitor"} & {found["kind"] for found in objects}
+    assert not {"Service", "ServiceMonitor"} & {found["kind"] for found in objects}
+    assert one(objects, "NetworkPolicy")["metadata"]["name"].endswith("-scripts")
     [group] = one(objects, "PrometheusRule")["spec"]["groups"]
     assert group["rules"][0]["annotations"]["runbook_url"] == "https://docs.example.com/site#fedjobapprovalwaiting"
     assert all('namespace="ward"' in rule["expr"] for rule in group["rules"])
@@ -86,7 +87,7 @@ def test_an_upgrade_with_reused_values_leaves_the_operator_open_until_scrapers_a
     installer.run("install", "site", str(former), "-n", namespace, REMOTE)
     upgrade = ("upgrade", "site", str(CHART), "-n", namespace, "--reuse-values")
     installer.run(*upgrade)
-    assert admin.list(names.NETWORK_POLICY, namespace) == []
+    assert [found["metadata"]["name"] for found in admin.list(names.NETWORK_POLICY, namespace)] == ["site-scripts"]
     installer.run(*upgrade, FROM, MONITORS)
     assert admin.get(names.NETWORK_POLICY, namespace, "site-operator")["spec"]["ingress"] == SCRAPES
     monitor = admin.call("GET", f"/apis/monitoring.coreos.com/v1/namespaces/{namespace}/servicemonitors/site-operator")
