@@ -429,6 +429,14 @@ def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_add
 
 
 @pytest.mark.nightly
+def test_the_search_of_the_servers_volume_finds_updates_that_are_not_encrypted(far: RemoteSite) -> None:
+    document = swarm.job("plain-updates", (*LOCAL, FAR), "--hold-first", type="FedAvg")
+    with swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
+        job.wait("to have the other sites' updates", lambda: search.updates == {(0, 1), (0, 2)})
+    assert search.sealed == set()
+
+
+@pytest.mark.nightly
 def test_masks_give_the_bytes_of_a_local_run_although_sites_lose_their_updates(far: RemoteSite, tmp_path: Path) -> None:
     """The hospitals in the hub's cluster have no state claim."""
     document, pins = remote_site.steady("far-masks", (*LOCAL, FAR), 3), pins_of(far)

@@ -34,10 +34,7 @@ _SCRIPT = f"""
 import sys
 import numpy as np
 import fedjob
-try:
-    from fedjob.workflows.decentralized import leader
-except ImportError:  # in 0.2
-    from fedjob.workflows import leader
+from fedjob.workflows.decentralized import leader
 {HOLD}
 def stall(*arguments, mean=leader.weighted_mean):
     print("leading round", model.current_round)
@@ -54,6 +51,8 @@ while (model := fedjob.receive()) is not None:
         continue
     if "--stall" in sys.argv:
         leader.weighted_mean = stall
+    if "--hold-first" in sys.argv and place == 0:
+        hold()
     w, chance = model.params["w"], np.random.default_rng([model.current_round, place])
     w = np.float32(0.9) * w + (noise := chance.standard_normal(w.size, np.float32))
     w[:{_MARK}] = w[-{_MARK}:] = noise[:{_MARK}]
