@@ -1,4 +1,4 @@
-"""Sites of 0.4.0 and of today compare their frozen tensors, in a job that starts from 16-bit weights."""
+"""Sites of the latest release and of today compare their frozen tensors, in a job that starts from 16-bit weights."""
 
 import json
 
@@ -30,7 +30,7 @@ while fedjob.is_running():
 @pytest.mark.nightly
 @pytest.mark.parametrize("first", ["today", "release"])
 def test_each_version_reads_the_digests_of_the_other(tmp_path_factory, tmp_path, first):
-    sources = {"today": releases.ROOT, "release": releases.unpack(releases.V0_4, tmp_path_factory.mktemp("release"))}
+    sources = {"today": releases.ROOT, "release": releases.unpack(releases.LATEST, tmp_path_factory.mktemp("release"))}
     [second] = set(sources) - {first}
     save_file({"1.weight": np.ones(1, "f2")}, tmp_path / "start.safetensors")
     (tmp_path / "train.py").write_text(SCRIPT)

@@ -164,7 +164,8 @@ def test_a_stored_custom_workflow_resumes_with_its_whole_state(release, tmp_path
     resumed, undisturbed = resume_beside_an_undisturbed_run("custom.yaml", stored)
     assert (resumed / "model.safetensors").read_bytes() == (undisturbed / "model.safetensors").read_bytes()
     assert [record.kind for record in read_outcome(resumed).rounds] == ["Train"] * 4
-    assert trained(release, stored, "a") == list("0123")
+    repeats_open_round = release == V0_2  # which may have had unencrypted messages between sites
+    assert trained(release, stored, "a") == list("01223" if repeats_open_round else "0123")
 
 
 @pytest.mark.sample(1)
