@@ -1202,6 +1202,45 @@ spec:
                     x-kubernetes-validations:
                     - rule: self.unit == 'Record' || !has(self.batchSize) && !has(self.stepsPerRound)
                       message: 'batchSize, stepsPerRound: must not be set with the unit Site, which adds noise once a round'
+              accept:
+                description: 'Entries of the job''s spec.accept that concern this site. Default: none.'
+                type: array
+                maxItems: 64
+                items:
+                  description: A defect that is intended, and therefore does not fail the job.
+                  type: object
+                  required:
+                  - reason
+                  properties:
+                    reason:
+                      description: Reason of the defect, as the job's failure names it.
+                      type: string
+                      enum:
+                      - ModelNotLoaded
+                      - TensorsNotExchanged
+                      - SitesDiffer
+                      - ProbesSkipped
+                    site:
+                      description: 'Site at which it is intended. Default: every site. Allowed: lower-case letters, digits and ''-'', starting
+                        and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    column:
+                      description: 'Column for which it is intended. Default: every column. Allowed: a column name on one line.'
+                      type: string
+                      minLength: 1
+                      maxLength: 128
+                      pattern: ^[^\x00\t\n\r]+$
+                    tensor:
+                      description: 'Glob pattern for the tensors for which it is intended. Default: every tensor. Allowed: a glob pattern for
+                        tensor names, such as *lora*.'
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                      pattern: ^[^\x00]+$
+                x-kubernetes-list-type: atomic
               trainer:
                 description: The training script at the site.
                 type: object

@@ -211,6 +211,15 @@ spec:
                         - Optional
                         - Required
                         default: Optional
+                      accept:
+                        description: 'Defects that weaken a protection, and that a job may nevertheless list in its spec.accept. Default: none.'
+                        type: array
+                        maxItems: 16
+                        items:
+                          type: string
+                          enum:
+                          - ProbesSkipped
+                        x-kubernetes-list-type: atomic
               floor:
                 description: 'Deprecated: use limits. If both set a field, the stricter value applies, and a list allows only what is in both.'
                 type: object
@@ -380,6 +389,15 @@ spec:
                         - Optional
                         - Required
                         default: Optional
+                      accept:
+                        description: 'Defects that weaken a protection, and that a job may nevertheless list in its spec.accept. Default: none.'
+                        type: array
+                        maxItems: 16
+                        items:
+                          type: string
+                          enum:
+                          - ProbesSkipped
+                        x-kubernetes-list-type: atomic
               pods:
                 description: Settings that the site adds to the pods of every job. Changes do not affect running pods.
                 type: object

@@ -29,7 +29,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .api import Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
+from .api import Acceptance, Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
 from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig
 from .api.v1alpha1.workflows.custom import file_of
@@ -116,6 +116,7 @@ def run(
     privacy: Privacy = Privacy(),
     examples: Mapping[str, int] | None = None,
     evaluate_only: Sequence[str] = (),
+    accept: Sequence[Acceptance] = (),
 ) -> Result:
     """Run a workflow from an initial model (a tree of arrays) to its end, restarting the server after each kill.
 
@@ -125,6 +126,7 @@ def run(
     exchange: what travels between the sites and the server, as in a job file.
     privacy: as in a job file. examples: site -> declared number of records, for differential privacy.
     evaluate_only: sites that never train, as with `evaluateOnly` in a job file.
+    accept: defects that are intended, such as `[Acceptance(reason="ModelNotLoaded")]`.
 
     The file of a Custom workflow is relative to the working directory. Its exceptions, and those of the clients, reach
     the caller. Raises JobFailed with the same reasons as a real job.
@@ -132,7 +134,7 @@ def run(
     trained, rounds = Counter[tuple[str, int]](), _Rounds()
     with tempfile.TemporaryDirectory() as name, closing(Network(faults)) as network:
         config = _server_config(
-            Path(name), workflow, model, clients, required, exchange, privacy, examples, evaluate_only
+            Path(name), workflow, model, clients, required, exchange, privacy, examples, evaluate_only, accept
         )
         for site_name, client in clients.items():
             site = Site(_site_config(config, site_name), network, faults.silent.get(site_name, frozenset()))
@@ -175,6 +177,7 @@ def _server_config(
     privacy: Privacy = Privacy(),
     examples: Mapping[str, int] | None = None,
     evaluate_only: Sequence[str] = (),
+    accept: Sequence[Acceptance] = (),
 ) -> ServerConfig:
     """Return the configuration of a job. It is not validated: its trainer is empty, and its sites may have any name."""
     declared = examples or {}
@@ -186,7 +189,12 @@ def _server_config(
     )
     of_model = ModelSpec.model_construct(exchange=exchange)
     spec = JobSpec.model_construct(
-        workflow=workflow, trainer=Trainer.model_construct(), sites=listed, model=of_model, privacy=privacy
+        workflow=workflow,
+        trainer=Trainer.model_construct(),
+        sites=listed,
+        model=of_model,
+        privacy=privacy,
+        accept=tuple(accept) or None,
     )
     _check_evaluators(spec, evaluate_only)
     has_initial = model is not None and workflow.traits.starts_from_model

@@ -5,6 +5,7 @@ docs/reference/job.md and resources.md in snake_case, as in `job.spec.workflow.c
 """
 
 from fedjob.api.v1alpha1.conditions import Condition, Status
+from fedjob.api.v1alpha1.defects import Acceptance
 from fedjob.api.v1alpha1.fields import can_be_job
 from fedjob.api.v1alpha1.job import (
     API_VERSION,
@@ -70,6 +71,7 @@ __all__ = [
     "KIND",
     "POLICY_NAME",
     "RFA",
+    "Acceptance",
     "Alone",
     "AnyWorkflow",
     "Best",

@@ -35,7 +35,7 @@ from ..base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
 from ..base.environment import TASK_VARIABLE as TASK_VARIABLE
 from ..base.environment import inherited as inherited
 from ..errors import ConfigError
-from . import Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
+from . import Acceptance, Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
 from .v1alpha1.privacy import PeerKey, has_keys
 from .v1alpha1.traits import Traits
 from .v1alpha1.workflows import traits_of
@@ -188,6 +188,7 @@ class SiteConfig(_Config):
     buffers: tuple[str, ...] = ()  # patterns of further buffers
     wire_dtype: str = "Keep"  # floating-point dtype to which wider ones are rounded, or Keep
     filters: tuple[Filter, ...] = ()  # what an update passes before it leaves
+    accept: tuple[Acceptance, ...] = ()  # defects that are intended at this site
     lossless_deltas: bool = True  # as far as the job goes
     always_deltas: bool = False  # even if they save no time
     server: str  # host:port

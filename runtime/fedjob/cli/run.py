@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..api.endings import NEW_RUN
+from ..api.v1alpha1.defects import KINDS
 from ..base.screen import console
 from ..base.terminal import discard_output, emit, say, say_error
 from ..base.text.formatting import names_text, plural
@@ -31,7 +32,7 @@ from . import EXIT_INTERRUPTED
 from .options import Output
 
 EXIT_REFUSED = 2
-_REPEATING = ("WorkflowFailed", "OutOfRange")  # the same job would fail in the same way
+_REPEATING = ("WorkflowFailed", "OutOfRange", *KINDS)  # the same job would fail in the same way
 _RESULT_FILES = {
     "model": "model.safetensors",
     "models": SITE_MODELS_FOLDER,

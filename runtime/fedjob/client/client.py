@@ -24,6 +24,7 @@ from .weights.initial_offer import InitialOffer, check_offer
 
 if TYPE_CHECKING:
     from ..api.config import Ranks, SiteConfig
+    from ..api.defects import Defect
     from ..transport.wire.wire_pb2 import Farewell, Task, Upward
     from ..workflows.peers import Handler
     from .assembly import Stack
@@ -96,7 +97,7 @@ class Client:
 
         model = gather_placeholders(model, "init(model)")
         self._module_watch = ModuleWatch(self.config, self.warn)
-        self._warnings = SiteWarnings(self.config.work, self._tell if self.ranks.rank == 0 else None)
+        self._warnings = SiteWarnings(self.config, self._tell if self.ranks.rank == 0 else None)
         self._session = Session(self.config, InitialOffer(model), TaskScores(self.ranks.rank, self.warn))
         if vendor := gpu_vendor():
             self._session.observe(GpuCheck(vendor, self.warn))
@@ -246,6 +247,10 @@ class Client:
         }
 
     # ------------------------------------------------------------------- for patched trainers and fedjob's other callers
+
+    def report_defect(self, defect: Defect) -> None:
+        """Fail the job and send no further result, unless the job accepts this defect. Any thread and rank may call it."""
+        self._warnings.report_defect(defect)
 
     def offer(self, model: Weights) -> None:
         """Offer an initial model, as `init(model)` does, unless one was offered before the first round."""

@@ -1,23 +1,31 @@
-"""Warnings of a site's process. Ranks without a connection leave theirs in the site's work folder, for rank 0."""
+"""Warnings and defects of a site's process. Ranks without a connection leave theirs in the work folder, for rank 0."""
 
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
 import os
 import threading
 import uuid
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
+from google.protobuf.message import DecodeError
 from typing_extensions import override
 
+from ..api.config import SiteConfig
+from ..api.defects import MOST_NAMES, Defect, find_unaccepted
 from ..api.limits import SITE_WARNINGS
 from ..base.files import atomic_write
 from ..telemetry.warnings import Text, bounded, checked
 from ..transport.wire import wire_pb2 as wire
+from ..transport.wire.decode import read_message
 from .observer import Observer
+
+if TYPE_CHECKING:
+    from ..tensors.safetensors import Encoder
+    from .messages import Result
 
 log = logging.getLogger("fedjob")
 _REMEMBERED = 1000  # warnings; further ones are logged each time
@@ -26,8 +34,12 @@ _REMEMBERED = 1000  # warnings; further ones are logged each time
 class SiteWarnings(Observer):
     """Logs each warning once and passes it on. tell: sends an event to the server; None on other ranks than 0."""
 
-    def __init__(self, work: Path, tell: Callable[[wire.Upward], None] | None) -> None:
-        self._folder, self._tell = work / "warnings", tell
+    def __init__(self, config: SiteConfig, tell: Callable[[wire.Upward], None] | None) -> None:
+        self._config = config
+        self._tell = tell
+        self._folder = config.work / "warnings"
+        self._prefix = f"attempt-{config.attempt}-"  # a defect of an earlier attempt may have been corrected
+        self._has_defect = False
         self._process = os.getpid()  # a fork, such as a data loader's worker, has no connection either
         self._lock = threading.Lock()
         self._logged: set[Text] = set()
@@ -45,16 +57,38 @@ class SiteWarnings(Observer):
         if leaves:
             self._pass(text)
 
+    def report_defect(self, defect: Defect) -> None:
+        """Log the first defect that the job does not accept, and pass it on. The server then fails the job."""
+        unaccepted = find_unaccepted(self._config.accept, replace(defect, site=self._config.site))
+        if unaccepted is None or self._has_defect:
+            return
+        self._has_defect = True
+        reason, message = checked(defect.reason, defect.message)
+        log.error("%s: %s", reason, message)
+        names = unaccepted.names if len(unaccepted.names) <= MOST_NAMES else ()
+        self._send(wire.Log(defect=wire.SiteDefect(reason=reason, message=message, names=names)))
+
     @override
     def on_task(self, task: wire.Task | None) -> None:
         """Pass on what the other ranks have left since the last task."""
         self.collect()
 
+    @override
+    def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
+        """Pass on a defect of another rank before the result leaves."""
+        self.collect()
+
     def collect(self) -> None:
-        """Send the warnings of the other processes, if this one has the connection."""
-        for path in sorted(self._folder.glob("[!.]*")) if self._tell and self._process == os.getpid() else ():
-            with contextlib.suppress(OSError, ValueError, TypeError):  # the rank has logged it
-                self._pass(checked(*json.loads(path.read_bytes())))
+        """Send the warnings and defects of the other processes, if this one has the connection."""
+        for path in (
+            sorted(self._folder.glob(f"{self._prefix}*")) if self._tell and self._process == os.getpid() else ()
+        ):
+            with contextlib.suppress(OSError, ValueError, DecodeError):  # the rank has logged it
+                left = read_message(wire.Log, path.read_bytes())
+                for warning in left.warnings:
+                    self._pass(checked(warning.reason, warning.message))
+                if left.HasField("defect"):
+                    self._send(wire.Log(defect=left.defect))
                 path.unlink()
 
     def _pass(self, text: Text) -> None:
@@ -65,9 +99,12 @@ class SiteWarnings(Observer):
             if text in self._passed:
                 return
             self._passed.add(text)
+        self._send(wire.Log(warnings=[wire.SiteWarning(reason=text[0], message=text[1])]))
+
+    def _send(self, report: wire.Log) -> None:
         if self._tell is not None and self._process == os.getpid():
-            self._tell(wire.Upward(log=wire.Log(warnings=[wire.SiteWarning(reason=text[0], message=text[1])])))
+            self._tell(wire.Upward(log=report))
             return
         with contextlib.suppress(OSError):
             self._folder.mkdir(parents=True, exist_ok=True)
-            atomic_write(self._folder / uuid.uuid4().hex, json.dumps(text).encode(), durable=False)
+            atomic_write(self._folder / f"{self._prefix}{uuid.uuid4().hex}", report.SerializeToString(), durable=False)

@@ -71,6 +71,8 @@ def changes(
     new = after.spec
     versions = Versions.of(before, after)
     found = [_describe(field, versions, completed_rounds) for field in versions.changed_fields()]
+    if completed_rounds and (new.workflow.traits.has_model or new.privacy.masks):  # else all is computed again
+        found += _find_withdrawn_acceptances(old, new)
     same_workflow = old.workflow.type == new.workflow.type
     if same_workflow and not new.workflow.traits.has_model:
         found += _find_reordered_columns(versions)
@@ -141,6 +143,14 @@ def _describe_rounds(change: Change, rounds: int, completed: int) -> Change:
     if rounds == completed:
         return replace(change, effect="all are complete")
     return replace(change, effect=f"{completed} are complete, {rounds - completed} are left")
+
+
+def _find_withdrawn_acceptances(before: JobSpec, after: JobSpec) -> Iterator[Change]:
+    """Refuse to drop an entry of spec.accept, since the report and the model card would then hide it."""
+    for entry in before.accept or ():
+        if entry not in (after.accept or ()):
+            why = "completed rounds may have this defect, so keep the entry, or start a new run"
+            yield Change("spec.accept", str(entry), "none", why, refused=True)
 
 
 def _find_reordered_columns(versions: Versions) -> Iterator[Change]:

@@ -102,4 +102,5 @@ def limits_of(spec: JobSpec) -> Limits:
         clip=spec.model.exchange.clip,
         max_examples=spec.workflow.max_examples,
         verifies_replay=spec.workflow.traits.runs_user_code,
+        accept=spec.accept or (),
     )

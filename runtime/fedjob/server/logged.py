@@ -67,6 +67,8 @@ class Logged:
 
     async def take(self, site: str, said: wire.Log) -> int:
         """Record what is new in a message; return the number of the process's next value."""
+        if said.HasField("defect"):  # before any wait, in which the round could close
+            self._job.take_site_defect(site, said.defect)
         self._recalled = self._recalled or asyncio.create_task(asyncio.to_thread(self._recall))
         await asyncio.shield(self._recalled)
         self._job.logged_at, self._written = time.monotonic(), self._written + 1

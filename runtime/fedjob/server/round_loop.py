@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator
 from functools import cache, partial
 
+from ..api.v1alpha1.defects import KINDS
 from ..api.v1alpha1.workflows.custom import file_of
 from ..base.text.absences import grouped
 from ..base.text.formatting import plural
-from ..errors import FedJobError
+from ..errors import FedJobError, JobFailed
 from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
 from ..workflows import finite
@@ -51,7 +52,7 @@ class RoundLoop:
         return self.state.round >= self.plan.workflow.rounds
 
     def evaluate(self) -> str:
-        """Run the final evaluation, which cannot fail the job.
+        """Run the final evaluation, which only a defect can make fail the job.
 
         Returns which sites did not evaluate the model, and why; "" if all did.
         """
@@ -59,6 +60,8 @@ class RoundLoop:
             for _ in self._run_rounds():
                 pass
         except FedJobError as e:
+            if isinstance(e, JobFailed) and e.reason in KINDS:
+                raise
             log.error("final evaluation failed: %s", e)
             return f"the final model was not evaluated: {e}"
         return _describe_missing_scores(self._run.progress)
@@ -72,6 +75,7 @@ class RoundLoop:
         algorithm = algorithm_of(self._run.config)
         for state in algorithm.server(coordinator, before, workflow):
             kind: RoundKind = "Train" if state.round <= workflow.rounds else "Evaluate"
+            coordinator.raise_site_defect()  # the round may have closed without that site
             self._watch_for_divergence(before, state)
             self._score_model(algorithm, before, kind)
             self._save_round(state, kind, start)

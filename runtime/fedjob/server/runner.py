@@ -48,6 +48,7 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     missing_scores = loop.evaluate()
     _publish_best_model(run, loop.best)
     missing_external = external_validation.validate(run, loop.state, loop.best)
+    coordinator.raise_site_defect()
     delivery.spread(run.config, coordinator, loop.state)
     delivery.prepare(run.config, coordinator, loop.state)
 

@@ -201,6 +201,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
         external=progress.external,
         warnings=warnings,
         warnings_left_out=warnings_left_out,
+        accepted={str(entry): entry.kind.meaning for entry in coordinator.limits.accept},
         privacy=_privacy(progress, warnings, warnings_left_out),
         privacy_changes=progress.privacy_changes,
     )

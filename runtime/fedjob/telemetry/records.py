@@ -686,6 +686,7 @@ class Status:
     initial_model: InitialModel | None = None
     privacy_changes: tuple[str, ...] = ()
     external: tuple[ExternalScore, ...] = ()  # once the external validation is over
+    accepted: Mapping[str, str] = field(default_factory=dict)  # each entry of spec.accept, with its meaning
 
     @property
     def training_sites(self) -> tuple[SiteStatus, ...]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 
+from ..api.defects import Defect
 from ..api.result import Absence
 from ..api.v1alpha1.job import SERVER_NAME
 from ..model.held import Held
@@ -196,6 +197,9 @@ class ServerPeers(Peers, Protocol):
 
         reason: one CamelCase word. message: a sentence.
         """
+
+    def require_accepted(self, *defects: Defect) -> None:
+        """Raise JobFailed unless the job's `spec.accept` covers all these defects."""
 
     def missing(self) -> Sequence[Missing]:
         """Return the sites without a result for the last task, which has closed, and why."""

@@ -104,5 +104,6 @@ spec:
       - {key: example.com/spot, operator: Equal, value: "yes", effect: NoSchedule}
       - {operator: Exists}
   privacy: {peerEncryption: Preferred, metrics: Send}
+  accept: [{reason: ModelNotLoaded}, {reason: SitesDiffer, site: hospital-a, column: age}, {reason: TensorsNotExchanged, tensor: head.*}]
   tracking: [{type: MLflow, project: Digits 2, destination: research}, {type: TensorBoard}, {type: Plugin, plugin: sqlite}]
   submitter: author@uni.example

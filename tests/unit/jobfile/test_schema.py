@@ -92,6 +92,7 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "spec.privacy.differential.epsilon",
         "spec.privacy.differential.calibration.epsilon",
         "spec.privacy.differential.calibration.rounds",
+        "spec.accept.[].reason",
         "spec.tracking.[].type",
         "spec.study.title",
         "spec.study.scope.maxJobs",

@@ -112,7 +112,7 @@ def test_an_error_refuses_the_job_also_when_negated(expression: str, error: str)
         ("job.workflow.rounds <=", "syntax error at line 1"),
         ("job.name = 'a'", "syntax error at line 1, column 10"),
         ("object.spec.rounds < 5", "unknown variable object, expected one of budget, data, job, submitter"),
-        ("!has(job.dta)", "unknown field dta, expected one of base, data, "),
+        ("!has(job.dta)", "unknown field dta, expected one of accept, base, data, "),
         ("job.workflow.options.atackers > 0", "unknown field atackers"),
         ("job.token != ''", "unknown field token"),
         ("job.sites.all(s, t == 'a')", "unknown variable t"),

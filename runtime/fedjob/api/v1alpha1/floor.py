@@ -80,5 +80,6 @@ STRICTER: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "metrics": _prefer("Withhold", "Send"),
     "peer_encryption": _prefer("Required", "Preferred"),
     "secure_aggregation": _prefer("Required", "Optional"),
+    "accept": _intersect_names,
 }
 """For each field of the limits, the function that returns the stricter of two values."""

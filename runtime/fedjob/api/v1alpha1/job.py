@@ -11,6 +11,7 @@ from pydantic import Field, field_validator
 
 from fedjob.api.limits import BASE_BYTES_PER_SECOND, CODE_BYTES
 from fedjob.api.v1alpha1.base_model import Base
+from fedjob.api.v1alpha1.defects import Acceptances
 from fedjob.api.v1alpha1.fields import (
     MAX_ROUND_SECONDS,
     MAX_SECONDS,
@@ -736,6 +737,11 @@ class JobSpec(Part):
     )
     scheduling: Scheduling = Field(default_factory=Scheduling, description="Scheduling of the site pods.")
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
+    accept: Acceptances = Field(
+        default=None,
+        description="Defects that are intended. Any other defect fails the job, and the failure names the entry to add. "
+        "The report, the model card and each site's approval show them. Default: none.",
+    )
     # None, not (): the API server would store a default in every job, which an earlier operator rejects.
     tracking: tuple[Tracker, ...] | None = Field(
         default=None,

@@ -7,6 +7,7 @@ from pydantic import Field
 from typing_extensions import override
 
 from fedjob.api.v1alpha1.budget import MOST_BUDGETS, BudgetStatus, PrivacyBudget
+from fedjob.api.v1alpha1.defects import ProtectionReason
 from fedjob.api.v1alpha1.fields import (
     AnnotationValue,
     Broken,
@@ -151,6 +152,13 @@ class ExchangeLimits(Part):
     secure_aggregation: Literal["Optional", "Required"] = Field(
         default="Optional",
         description="Required: jobs without privacy.secureAggregation: Masks are refused. It needs pods.stateClaim.",
+    )
+    accept: tuple[ProtectionReason, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=16,
+        description="Defects that weaken a protection, and that a job may nevertheless list in its spec.accept. "
+        "Default: none.",
     )
 
 

@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from fedjob.api.v1alpha1 import defects
+
 
 @dataclass(frozen=True)
 class Reason:
@@ -78,6 +80,7 @@ _UNINSTALLED: Final = Reason(
     "The site's administrator can install fedjob-site again; in a new namespace, with a new join code.",
 )
 
+_MEND_DEFECT: Final = "Correct the defect or accept it, as the message says, then resume the job."
 _SEE_THE_LOG: Final = (
     "See the message, and the log (`fedjob logs`). If a site keeps its log, try the job with `fedjob run`."
 )
@@ -537,6 +540,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "A Regression job has not converged within its iterations.",
                 "Raise spec.workflow.options.maxIterations, or correct extreme values, then submit the job again.",
             ),
+            **{reason: Reason(kind.meaning, _MEND_DEFECT) for reason, kind in defects.KINDS.items()},
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",
                 "Undo that change, then resume the job.",

@@ -7,6 +7,7 @@ from pydantic import Field
 from fedjob.api.v1alpha1.base_model import AssignedBase
 from fedjob.api.v1alpha1.budget import JobCost
 from fedjob.api.v1alpha1.conditions import Status
+from fedjob.api.v1alpha1.defects import Acceptances
 from fedjob.api.v1alpha1.fields import (
     Address,
     Argument,
@@ -156,6 +157,9 @@ class SiteJobSpec(Part):
         default=None, description="Whether the job lets sites have its final model (spec.model.deliver). Default: true."
     )
     privacy: Privacy = Field(default_factory=Privacy, description="What the job keeps from its server.")
+    accept: Acceptances = Field(
+        default=None, description="Entries of the job's spec.accept that concern this site. Default: none."
+    )
     trainer: AssignedTrainer = Field(description="The training script at the site.")
     data: DnsLabel | None = Field(
         default=None, description="Logical name of the training data, which the site's policy maps to a volume."

@@ -19,10 +19,11 @@ _BATCH = 400  # with the longest keys, a message still passes an aggregator
 
 @dataclass
 class Sent:
-    """How many values and warnings of the process a control stream has passed."""
+    """How many values and warnings of the process a control stream has passed, and whether its defect."""
 
     values: int = 0
     warnings: int = 0
+    defect: bool = False
 
 
 class Backlog:
@@ -33,6 +34,7 @@ class Backlog:
         self._waiting: deque[_Value] = deque(maxlen=UNSENT_VALUES.value)
         self._warnings: list[wire.SiteWarning] = []
         self._warned = 0  # acknowledged
+        self._defect: wire.SiteDefect | None = None
         self.values = self.dropped = 0
 
     @property
@@ -45,8 +47,10 @@ class Backlog:
         return self.values - len(self._waiting)
 
     def add(self, event: wire.Upward) -> None:
-        """Add a value, or warnings. If too many values wait, the oldest is dropped; the server sees the gap."""
+        """Add a value, warnings or a defect. If too many values wait, the oldest is dropped; the server sees the gap."""
         self._warnings += event.log.warnings
+        if event.log.HasField("defect") and self._defect is None:
+            self._defect = event.log.defect
         if event.HasField("value"):
             v = event.value
             self.dropped += len(self._waiting) == self._waiting.maxlen
@@ -63,10 +67,12 @@ class Backlog:
             values = list(islice(self._waiting, first - self._first, first - self._first + _BATCH))
         warnings = self._warnings if len(self._warnings) > max(sent.warnings, self._warned) else []
         sent.values, sent.warnings = first + len(values), len(self._warnings)
-        if not values and not warnings:
+        defect = None if sent.defect else self._defect
+        sent.defect = self._defect is not None
+        if not values and not warnings and defect is None:
             return None
         said = [wire.Value(key=k, value=v, round=r, step=s, time=t) for k, v, r, s, t in values]
-        return wire.Log(process=self._process, first=first, values=said, warnings=warnings)
+        return wire.Log(process=self._process, first=first, values=said, warnings=warnings, defect=defect)
 
     def acknowledge(self, values: int, warnings: int) -> None:
         """Forget what the server has on disk: so many values and warnings of this process."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from typing_extensions import override
 
+from ...api.v1alpha1.defects import KINDS
 from ...api.v1alpha1.job import SERVER_NAME
 from ...base.failure import Failure
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
@@ -116,6 +117,8 @@ class Gate(Layer):
         elif what == "log" and not event.log.values:
             for warning in event.log.warnings:
                 self._warn(warning)
+            if event.log.HasField("defect"):
+                self._report_defect(event.log.defect)
         elif what in ("done", "delivered") or (what == "packet" and Purpose.ACTIVATIONS in self._purposes):
             self._inner.send_event(event)  # the sender of a batch has called `release`
         else:
@@ -205,6 +208,15 @@ class Gate(Layer):
                 reason=withheld.warning_reason(warning.reason), message=withheld.warning_text(warning.reason)
             )
         self._tell_warning(warning)
+
+    def _report_defect(self, defect: wire.SiteDefect) -> None:
+        if defect.reason not in KINDS:  # a script could put any text there
+            raise LocalProtocolError(f"{defect.reason!r} is not the reason of a defect")
+        if self._config.withhold_words or self._config.only_noised:
+            defect = wire.SiteDefect(reason=defect.reason)
+        self._audit.record("warning", round=self.counters.round, reason=defect.reason)
+        self._releases.add(Purpose.WARNING, SERVER_NAME, self.counters.round, defect.ByteSize())
+        self._inner.send_event(wire.Upward(log=wire.Log(defect=defect)))
 
     def _tell_warning(self, warning: wire.SiteWarning) -> None:
         if (warning.reason, warning.message) not in self._warned:

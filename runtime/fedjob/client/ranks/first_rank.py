@@ -65,6 +65,7 @@ class FirstRank(Rank):
         self._module_watch = module_watch
         self._scores = scores
         self._has_started = False
+        self._has_defect = False
         self._kinds: Mapping[str, TaskKind] = {}  # of the tasks that the script may get in this workflow
 
     # --------------------------------------------------------------------------------------------------------- tasks
@@ -169,6 +170,9 @@ class FirstRank(Rank):
             announce.header = self._scores.within(announce.header, self._protect_scores(result))
         for observer in self._observers:
             observer.on_send(result, parts)
+        if self._has_defect and self.has_further_tasks:  # else the resident client holds the result back
+            self._top.wait_for(lambda _: None)  # raises JobFailed once the server has the report
+            return Receipt(False, "PastRound", "the job has completed without this result"), result
 
         verdict = self._top.submit(announce, parts)
         if result.model.keep is not None and not verdict.accepted:
@@ -245,6 +249,7 @@ class FirstRank(Rank):
 
     @override
     def send_event(self, event: wire.Upward) -> None:
+        self._has_defect |= event.log.HasField("defect")
         self._top.send_event(event)
 
     @override

@@ -21,6 +21,7 @@ from typing import IO, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from ...api.config import TASK_ANSWER_FILE
+from ...api.v1alpha1.defects import KINDS
 from ...base.files import atomic_write, atomic_writer, read_at, remove_temporary
 from ...errors import CodecError
 from ...model import PARTS
@@ -183,9 +184,11 @@ def _read_range(descriptor: int, start: int, size: int) -> bytes:
 
 
 def _admit_event(event: wire.Upward) -> Iterator[wire.Upward]:
-    """Yield the value or the warnings of an event, and nothing else of it. Raises ValueError for an invalid warning."""
+    """Yield the value, the warnings or the defect of an event, and nothing else of it. Raises ValueError for an invalid warning."""
     if event.HasField("value"):
         yield wire.Upward(value=event.value)
     for warning in event.log.warnings:
         reason, message = checked(warning.reason, warning.message)
         yield wire.Upward(log=wire.Log(warnings=[wire.SiteWarning(reason=reason, message=message)]))
+    if event.log.defect.reason in KINDS:
+        yield wire.Upward(log=wire.Log(defect=event.log.defect))

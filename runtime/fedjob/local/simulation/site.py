@@ -176,6 +176,8 @@ class Site:
         for warning in event.log.warnings:
             assert self._events is not None
             self._events.job.warnings.add(warning.reason, warning.message, self.config.site)
+        if event.log.HasField("defect"):
+            self._with_server(lambda events: events.job.take_site_defect(self.config.site, event.log.defect))
         if event.HasField("packet"):
             self._with_server(lambda events: events.forward(self.config.site, event.packet))
         elif event.HasField("done") and self._threads and not self._network.closed:

@@ -75,6 +75,7 @@ def render_card(run: Run) -> str:
         *_describe_lineage(run),
         *_describe_sites(run.lineage),
         *_describe_missing_sites(run),
+        *_describe_accepted_defects(run.spec),
         *_describe_evaluation(run),
         *_describe_protections(run),
     ]
@@ -112,6 +113,14 @@ def _describe_study(spec: JobSpec) -> Iterator[str]:
             "Ethics reference (not verified)": spec.study.ethics_reference or "not stated",
         }
     )
+
+
+def _describe_accepted_defects(spec: JobSpec) -> Iterator[str]:
+    if not spec.accept:
+        return
+    yield "## Accepted defects"
+    yield "The job's author declared these defects as intended. Without that, each would fail the job if it occurs."
+    yield "\n".join(f"- {_escape(str(entry))}: {entry.kind.meaning}" for entry in spec.accept)
 
 
 def _describe_lineage(run: Run) -> Iterator[str]:

@@ -6,15 +6,19 @@ import logging
 import math
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
+from ...api.defects import MOST_NAMES, Defect, explain, find_unaccepted, is_accepted
 from ...api.result import Absence, JobResult
+from ...api.v1alpha1.defects import KINDS
 from ...errors import JobFailed, PeerFailed
 from ...model.task_kinds import OFFER, TRAIN, TaskKind
 from ...telemetry.conditions import Conditions
 from ...telemetry.records import Details, Missing, RoundRecord, SiteRound
 from ...transport.objects.tensor_file import TensorFile
+from ...transport.wire import wire_pb2 as wire
 from ...workflows import fedavg
 from ...workflows.peers import Buffer, Buffering, Close, Message
 from ..state import journal
@@ -194,6 +198,29 @@ class Coordinator:
         """See `ServerPeers.warn`."""
         self.warnings.add(reason, message)
         self.warnings.save()
+
+    def require_accepted(self, *defects: Defect) -> None:
+        """See `ServerPeers.require_accepted`."""
+        remaining = (find_unaccepted(self.limits.accept, defect) for defect in defects)
+        if unaccepted := [defect for defect in remaining if defect is not None]:
+            raise explain(unaccepted, self.limits.accept)
+
+    # ------------------------------------------------------------------------------------------- defects that sites find
+
+    def take_site_defect(self, site: str, reported: wire.SiteDefect) -> None:
+        """Fail the job for a defect that a site reports, unless the job accepts it. Any thread may call this."""
+        if reported.reason not in KINDS:
+            return
+        withheld = f"{KINDS[reported.reason].meaning.rstrip('.')}; the site's log has the details"
+        names = tuple(reported.names[: MOST_NAMES + 1])
+        defect = Defect(reported.reason, f"{site}: {reported.message or withheld}", site, names)
+        if not is_accepted(self.limits.accept, defect):
+            # All sites run the same script, so an entry for this site alone would only move the failure to the next.
+            self._monitor.fail(explain([replace(defect, site="")], self.limits.accept))
+
+    def raise_site_defect(self) -> None:
+        """Raise JobFailed if a site has reported a defect. Every wait for sites does so too."""
+        self._monitor.raise_if_failed()
 
     # ----------------------------------------------------------------------------------------------- before the rounds
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from ...api import Acceptance
 from ...model import ParamsType
 from ...tensors.precision import KEEP
 
@@ -15,7 +16,7 @@ class Limits:
     params_type: of updates, FULL or DIFF. wire_dtype: see `precision.wire_dtype`. max_bytes: of one task or
     result.
     max_examples: that one result may state, or None. int8_diff: whether sites pack their differences.
-    clip: the norm to which they clip them, or None.
+    clip: the norm to which they clip them, or None. accept: the defects that do not fail the job.
     """
 
     round_seconds: float
@@ -29,6 +30,7 @@ class Limits:
     max_examples: int | None = None
     int8_diff: bool = False
     clip: float | None = None
+    accept: tuple[Acceptance, ...] = ()
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`
 

@@ -31,6 +31,7 @@ class Monitor:
         self.awaiting_sites = False
         self._held = False
         self._stopping = False
+        self._failure: JobFailed | None = None
 
     # --------------------------------------------------------------------------------------------- locking and waiting
 
@@ -45,8 +46,9 @@ class Monitor:
     def wait(self, seconds: float) -> None:
         """Wait for a change, at most `seconds`. The caller holds the lock.
 
-        Raises Interrupted, or JobFailed at the job's active deadline.
+        Raises Interrupted, or JobFailed after `fail` and at the job's active deadline.
         """
+        self.raise_if_failed()
         if self._stopping:
             raise Interrupted
         seconds_left = self._limits.active_seconds - self.running_seconds()
@@ -74,6 +76,17 @@ class Monitor:
         with self._changed:
             self._stopping = True
             self._changed.notify_all()
+
+    def fail(self, failure: JobFailed) -> None:
+        """Make the workflow's thread raise a failure in its next wait. The first failure counts."""
+        with self._changed:
+            self._failure = self._failure or failure
+            self._changed.notify_all()
+
+    def raise_if_failed(self) -> None:
+        """Raise the failure that another thread has given to `fail`, if there is one."""
+        if self._failure is not None:
+            raise self._failure
 
     # ------------------------------------------------------------------------------------------------------- deadlines
 

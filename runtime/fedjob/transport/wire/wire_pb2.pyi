@@ -137,16 +137,28 @@ class Value(_message.Message):
     def __init__(self, key: _Optional[str] = ..., value: _Optional[float] = ..., round: _Optional[int] = ..., step: _Optional[int] = ..., time: _Optional[float] = ...) -> None: ...
 
 class Log(_message.Message):
-    __slots__ = ("process", "first", "values", "warnings")
+    __slots__ = ("process", "first", "values", "warnings", "defect")
     PROCESS_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    DEFECT_FIELD_NUMBER: _ClassVar[int]
     process: str
     first: int
     values: _containers.RepeatedCompositeFieldContainer[Value]
     warnings: _containers.RepeatedCompositeFieldContainer[SiteWarning]
-    def __init__(self, process: _Optional[str] = ..., first: _Optional[int] = ..., values: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[SiteWarning, _Mapping]]] = ...) -> None: ...
+    defect: SiteDefect
+    def __init__(self, process: _Optional[str] = ..., first: _Optional[int] = ..., values: _Optional[_Iterable[_Union[Value, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[SiteWarning, _Mapping]]] = ..., defect: _Optional[_Union[SiteDefect, _Mapping]] = ...) -> None: ...
+
+class SiteDefect(_message.Message):
+    __slots__ = ("reason", "message", "names")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    message: str
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class SiteWarning(_message.Message):
     __slots__ = ("reason", "message")

@@ -29,7 +29,7 @@ _OF_AN_EVALUATOR: Final = {
 
 @dataclass(frozen=True)
 class Statement:
-    """One aspect of what leaves the site, for people. It quotes no free text of the job."""
+    """One aspect of what leaves the site, for people. Of the job's free text, it quotes only names."""
 
     subject: str
     text: str
@@ -60,6 +60,7 @@ def describe_outbound(spec: SiteJobSpec, policy: PolicySpec | None) -> Outbound:
     fewest = fewest_sites(spec.workflow, len(set(spec.sites)), spec.privacy).sites
     texts = {
         **(_OF_AN_EVALUATOR if spec.evaluate_only else _describe_training(spec, policy, fewest)),
+        "Accepted defects": " ".join(f"{entry}: {entry.kind.meaning}" for entry in spec.accept or ()),
         "Recipients": _describe_recipients(spec),
         "Metrics": _describe_channel(
             sends_metrics,

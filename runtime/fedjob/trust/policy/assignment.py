@@ -93,6 +93,7 @@ def _derive_fields(spec: JobSpec, site: str, default_image: str, forgiven: int) 
         "sites": tuple(sorted(entry.name for entry in spec.training_sites)),
         "evaluators": spec.evaluators or None,
         "privacy": spec.privacy_at(site),
+        "accept": tuple(entry for entry in spec.accept or () if entry.applies_at(site)) or None,
         "trainer": _derive_trainer(spec, entry, default_image),
         "restarts": _derive_restarts(spec.failure_policy, forgiven),
     }

@@ -29,6 +29,7 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
     yield from _exchange(policy.limits.exchange, assignment)
     yield from _privacy(policy.limits.exchange, assignment)
     yield from _check_threshold(policy.limits.exchange, assignment)
+    yield from _check_acceptances(policy.limits.exchange, assignment)
     yield from _unpinned(policy, assignment)
     if assignment.privacy.differential is not None and pods.state_claim is None:
         yield Objection(
@@ -95,6 +96,13 @@ def _check_threshold(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[
     if threshold.is_pooled and most.pooled_thresholds != "Allow":
         what = "workflow.options.thresholds: Pooled needs this site's consent, ask its administrator to set Allow"
         yield by_limit("limits.exchange.pooledThresholds", what)
+
+
+def _check_acceptances(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[Objection]:
+    weakening = {entry.reason for entry in assignment.accept or () if entry.kind.weakens_protection}
+    for reason in sorted(weakening.difference(most.accept or ())):
+        what = f"accept: {reason} weakens a protection, ask this site's administrator to allow it"
+        yield by_limit("limits.exchange.accept", what)
 
 
 def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:

@@ -17,6 +17,7 @@ import numpy as np
 
 from ....api import Workflow
 from ....api.config import Masking
+from ....api.defects import Defect
 from ....api.limits import CARD_BYTES, MASK_RETRIES
 from ....api.result import Absence
 from ....base.text.absences import grouped
@@ -106,6 +107,9 @@ class _SummingPeers:
 
     def warn(self, reason: str, message: str) -> None:
         self.peers.warn(reason, message)
+
+    def require_accepted(self, *defects: Defect) -> None:
+        self.peers.require_accepted(*defects)
 
     def ask_all(
         self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline"

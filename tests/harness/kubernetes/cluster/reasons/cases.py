@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from fedjob.api.v1alpha1 import adoption
+from fedjob.api.v1alpha1.defects import KINDS
 from fedjob.api.v1alpha1.reasons import JOB_CONDITIONS, POLICY_CONDITIONS, SITE_CONDITIONS
 
 from . import ends, hub, pods, refusals, rounds, sites
@@ -89,6 +90,7 @@ NOT_HERE: Final = {
         Told("FederatedJob", "Failed", reason): "it needs a regression: tests/unit/regression/test_failures.py"
         for reason in ("Collinearity", "Separation", "NotConverged", "TooFewRows")
     },
+    **{Told("FederatedJob", "Failed", reason): "all take one path: tests/process/test_defects.py" for reason in KINDS},
     **{Told("FederatedJob", "Tracking", reason): _TRACKER for reason in JOB_CONDITIONS["Tracking"].reasons},
     server("ConfigMissing"): "no variable of a server's pod comes from a Secret or ConfigMap",
     server("VolumeNotFound"): "the operator makes the claim, and reports its loss as VolumeReady",

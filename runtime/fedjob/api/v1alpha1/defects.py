@@ -1,0 +1,100 @@
+"""The kinds of defects that fail a job, and `spec.accept`, with which its author declares one as intended.  PURE
+
+A defect is proof that a result would be wrong or that a protection is off. Anything less is a warning at most.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated, Final, Literal
+
+from pydantic import Field
+
+from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part, TensorPattern
+from fedjob.api.v1alpha1.workflows.tabular import ColumnName
+
+
+@dataclass(frozen=True)
+class DefectKind:
+    """What a reason means and how to correct it, each in a sentence that needs no further details.
+
+    subject: the field of an `Acceptance`, besides the site, that can narrow it.
+    weakens_protection: whether a job may accept it only at sites whose policy allows that.
+    """
+
+    meaning: str
+    remedy: str
+    subject: Literal["column", "tensor"] | None = None
+    weakens_protection: bool = False
+
+
+KINDS: Final[Mapping[str, DefectKind]] = {
+    # Training
+    "ModelNotLoaded": DefectKind(
+        "A script trains or scores other weights than the global model.",
+        "Call fedjob.receive(into=model) for every task, and load no other weights afterwards.",
+    ),
+    # Model exchange
+    "TensorsNotExchanged": DefectKind(
+        "Training changes tensors that are not part of the global model.",
+        "Add them to the model, or exclude them with a ! pattern in spec.model.exchange.include.",
+        subject="tensor",
+    ),
+    # Statistics, regression and trees
+    "SitesDiffer": DefectKind(
+        "The values of a column at one site distort the result.",
+        "Check that site's units, codes and missing-value markers.",
+        subject="column",
+    ),
+    # Privacy
+    "ProbesSkipped": DefectKind(
+        "The gradients of the records could not be checked for independence, so ε is unverified.",
+        "Remove what blocks the probes; the site's log names it.",
+        weakens_protection=True,
+    ),
+}
+
+if TYPE_CHECKING:
+    DefectReason = str
+    ProtectionReason = str
+else:
+    DefectReason = Literal[tuple(KINDS)]
+    ProtectionReason = Literal[tuple(reason for reason, kind in KINDS.items() if kind.weakens_protection)]
+
+
+class Acceptance(Part):
+    """A defect that is intended, and therefore does not fail the job."""
+
+    reason: DefectReason = Field(description="Reason of the defect, as the job's failure names it.")
+    site: DnsLabel | None = Field(default=None, description="Site at which it is intended. Default: every site.")
+    column: ColumnName | None = Field(
+        default=None, description="Column for which it is intended. Default: every column."
+    )
+    tensor: TensorPattern | None = Field(
+        default=None, description="Glob pattern for the tensors for which it is intended. Default: every tensor."
+    )
+
+    @property
+    def kind(self) -> DefectKind:
+        """The kind of the accepted defect."""
+        return KINDS[self.reason]
+
+    def applies_at(self, site: str) -> bool:
+        """Return whether this acceptance concerns a site. "" stands for the job as a whole."""
+        return self.site in (None, site)
+
+    def __str__(self) -> str:
+        """Return the reason with its scope, such as "SitesDiffer (site c, column creatinine)"."""
+        scope = self.model_dump(exclude={"reason"}, exclude_none=True)
+        limits = ", ".join(f"{field} {value}" for field, value in scope.items())
+        return f"{self.reason} ({limits})" if limits else self.reason
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        for field, value in (("column", self.column), ("tensor", self.tensor)):
+            if value is not None and field != self.kind.subject:
+                yield Broken((field,), value, f"no value, because {self.reason} does not concern a {field}")
+
+
+Acceptances = Annotated[
+    tuple[Acceptance, ...] | None, Field(strict=False, max_length=64, exclude_if=lambda value: value is None)
+]
+"""Unset instead of empty, so that jobs without it keep their digests and still run at sites of fedjob 0.5."""
