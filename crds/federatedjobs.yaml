@@ -2367,6 +2367,11 @@ spec:
                 type: string
                 enum:
                 - '0.1'
+              defaultsVersion:
+                description: 'Release whose defaults the job has. A job keeps them once it starts. Allowed: a release, as MAJOR.MINOR.'
+                type: string
+                maxLength: 16
+                pattern: ^[0-9]+\.[0-9]+$
               startWhen:
                 description: Set if the job waits for every site's decision. A job keeps its default once it starts.
                 type: string

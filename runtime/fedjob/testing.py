@@ -34,6 +34,7 @@ from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig
 from .api.v1alpha1.workflows.custom import file_of
 from .base.sibling_files import find_siblings, read_from
+from .jobfile import defaults
 from .local.simulation.faults import Crash, Faults, Killed
 from .local.simulation.network import Network
 from .local.simulation.script import Decline, Script, answering, run_script
@@ -201,7 +202,7 @@ def _server_config(
     workflow_file = file_of(workflow)
     code = Path(workflow_file).read_text(encoding="utf-8") if workflow_file else ""
     return ServerConfig.model_construct(
-        job=FederatedJob.model_construct(metadata=Metadata(name="test"), spec=spec),
+        job=defaults.fill(FederatedJob.model_construct(metadata=Metadata(name="test"), spec=spec)),
         uid="test", attempt=1, trust_domain="test", listen="", tls=top, run=top, state=top,
         initial=write_values(top / "initial", model).path if has_initial else None,
         workflow_code=code, workflow_siblings=find_siblings(workflow_file, code, read_from(Path())),

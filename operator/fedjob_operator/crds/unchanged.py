@@ -11,6 +11,7 @@ from typing import Final
 
 from pydantic import BaseModel
 
+from fedjob.api.v1alpha1.fields import FORMER_DEFAULT
 from fedjob.jobfile import inlined
 from fedjob.jobfile.schema import Schema
 from fedjob.jobfile.variants import VARIANTS
@@ -21,6 +22,7 @@ _DEFAULTS: Final[Mapping[str, object]] = {  # that the schema lacks
     "trainer.command": ["python", "train.py"],
     "workflow.maxExamples": 10**9,  # earlier definitions stored it
 }
+_HAS_NEW_DEFAULTS: Final = "oldSelf.?status.?defaultsVersion.hasValue()"
 _RESERVED: Final = frozenset({"namespace"})  # words of CEL
 
 
@@ -61,6 +63,9 @@ def _values(node: Schema, root: str, path: str, by_type: Mapping[str, Schema]) -
         yield f"{value}.optMap(v, dyn(v)).orValue({{}})"
     elif "additionalProperties" in node:
         yield f"{value}.orValue({{}})"
+    elif former := [each[FORMER_DEFAULT] for each in (node, *by_type.values()) if FORMER_DEFAULT in each]:
+        # Today's default depends on the job. Earlier definitions stored theirs in the jobs that still have it.
+        yield f"{value}.or({_HAS_NEW_DEFAULTS} ? optional.none() : optional.of({_literal(former[0])}))"
     else:
         default = _literal(_DEFAULTS[path]) if path in _DEFAULTS else _default(node, root, by_type)
         yield f"{value}.orValue({default})" if default else value

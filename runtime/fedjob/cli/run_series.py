@@ -13,8 +13,9 @@ from ..api import FederatedJob
 from ..base.terminal import emit, say_error
 from ..base.text.formatting import names_text
 from ..errors import FedJobError
-from ..jobfile import JobFileError, load
+from ..jobfile import JobFileError
 from ..jobfile.job_series import Member, Series
+from ..jobfile.load import load_stored
 from ..local import containers
 from ..local.mode import Mode
 from ..local.paths import usable
@@ -92,7 +93,7 @@ def _is_complete(folder: Path) -> bool:
 def _describe_changes(folder: Path, job: FederatedJob) -> str:
     """Return a clause that names the fields in which a complete run differs from today's job; "" if there are none."""
     try:
-        changed = [each.field for each in differences([load(folder / run_folder.JOB_FILE), job])]
+        changed = [each.field for each in differences([load_stored(folder / run_folder.JOB_FILE), job])]
     except JobFileError:
         return ""  # the comparison says that the run's spec is unknown
     if not changed:

@@ -10,7 +10,7 @@ import yaml
 from pydantic import ValidationError
 
 from fedjob.api.v1alpha1.job import FederatedJob
-from fedjob.jobfile import added_rounds, empty_fields, errors
+from fedjob.jobfile import added_rounds, defaults, empty_fields, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
 from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
@@ -36,6 +36,11 @@ def text_of(path: str | os.PathLike[str]) -> str:
     return _decoded(_read(source), source)
 
 
+def load_stored(path: str | os.PathLike[str]) -> FederatedJob:
+    """Return the job in a run directory's job file, which spells out every changed default. Raises JobFileError."""
+    return loads(text_of(path), os.fspath(path), defaults_version=defaults.UNRECORDED)
+
+
 def loads(
     text: str,
     source: str = "job.yaml",
@@ -43,6 +48,7 @@ def loads(
     sites: int | None = None,
     *,
     warn: bool = True,
+    defaults_version: str = defaults.CURRENT,
 ) -> FederatedJob:
     """Return the job in `text`. source: file name for messages; its suffix sets the format. Raises JobFileError."""
     reader = READERS.get(Path(source).suffix.lower())
@@ -53,7 +59,7 @@ def loads(
     document, spots = reader(text, source)
     if document in (None, {}):
         raise JobFileError(source, [Problem("empty, expected a FederatedJob")])
-    return validate(document, source, spots, overrides, sites, warn=warn)
+    return validate(document, source, spots, overrides, sites, warn=warn, defaults_version=defaults_version)
 
 
 def validate(
@@ -64,11 +70,13 @@ def validate(
     sites: int | None = None,
     *,
     warn: bool = False,
+    defaults_version: str = defaults.CURRENT,
 ) -> FederatedJob:
     """Return the job in a document of plain mappings, lists and scalars, with camelCase names. Raises JobFileError.
 
     spots: positions of the values in `source`, for messages. overrides: fields to change. sites: number of sites to
     put in the place of the listed ones. warn: log the fields that have no value, for a document that a user has written.
+    defaults_version: the release whose defaults the job has, if it has started.
     """
     document, spots = overridden(document, spots or {}, overrides)
     if not isinstance(document, dict):
@@ -80,6 +88,7 @@ def validate(
         job = FederatedJob.model_validate(document, by_alias=True, by_name=False)
     except ValidationError as error:
         raise errors.from_validation(error, source, spots) from None
+    job = defaults.fill(job, defaults_version)
     if blank := list(empty_fields.errors(document, spots)):
         raise JobFileError(source, blank)
     if problem := added_rounds.problem(job.spec, spots):

@@ -12,7 +12,7 @@ from ..api.v1alpha1.job import API_VERSION, KIND
 from ..api.v1alpha1.workflows.custom import file_of
 from ..base.text.formatting import names_text
 from ..errors import ConfigError
-from ..jobfile import JobFileError, Override, resources, validate
+from ..jobfile import JobFileError, Override, defaults, resources, validate
 from ..trust.approvals.scope import pin_image
 
 _NAME_INITIAL_MODEL = "name it with --set model.initial.object=MODULE:NAME, or --set model.initial.path=FILE"
@@ -39,7 +39,9 @@ def derive_job(spec: SiteJobSpec, overrides: Sequence[Override], policies: Seque
     fewest = len(sites) if workflow_file else max(demands, default=1) + spec.evaluate_only  # its code may name any site
     for count in range(min(fewest, len(sites)), REHEARSED_SITES.value + 1):
         try:
-            return validate(_describe_job(spec, sites[:count]), spec.job.name, overrides=overrides)
+            # The assignment spells out every default that has changed.
+            document = _describe_job(spec, sites[:count])
+            return validate(document, spec.job.name, overrides=overrides, defaults_version=defaults.UNRECORDED)
         except JobFileError as e:
             if spec.privacy.differential and any(each.path == ("spec", "model", "initial") for each in e.problems):
                 raise ConfigError(f"only the hub knows this job's initial model; {_NAME_INITIAL_MODEL}") from None

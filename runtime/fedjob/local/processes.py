@@ -16,7 +16,8 @@ from ..api import FederatedJob
 from ..api.config import ServerConfig, path_read
 from ..base.files import atomic_write, make_folder, sync_folder
 from ..errors import ConfigError, JobFailed, StateError
-from ..jobfile import JobFileError, changes, load, synthetic_data, to_yaml
+from ..jobfile import JobFileError, changes, defaults, synthetic_data, to_yaml
+from ..jobfile.load import load_stored
 from ..results import run_folder
 from ..results.run_folder import JOB_FILE, take_lock
 from ..server.state import attempts, formats
@@ -105,12 +106,13 @@ def _prepare_resume(run: Run, mode: Mode) -> None:
     run.uid = saved["uid"]
     run.attempt = saved["attempt"] + 1
     run.quorum_of_one = saved["quorum_of_one"]
+    run.defaults_version = saved["defaults_version"]
     if saved["sites"] and not mode.has_generated_sites:  # else the file's few sites would take the place of the many
         raise ConfigError(f"{run.folder.name} began with --sites {saved['sites']}; repeat this option to resume it")
     mode.resume(run, was_in_place=saved["in_place"])
-    run.job = _with_own_quorum(run, run.job)
+    run.job = _with_own_quorum(run, defaults.fill(run.job, run.defaults_version))
     policies.check_kept(saved["policies"], run.policies, run.job)
-    if run.quorum_of_one:  # the job was admitted with today's default
+    if run.defaults_version != defaults.CURRENT:  # the job was admitted with today's defaults
         policies.admit(run.job, run.policies)
     if _check_changes(run):
         _stay_complete(run)
@@ -127,6 +129,7 @@ def _remember(run: Run, mode: Mode) -> None:
         keys=run.keys,
         in_place=mode.in_place,
         quorum_of_one=run.quorum_of_one,
+        defaults_version=run.defaults_version,
         sites=len(run.job.spec.sites) if mode.has_generated_sites else 0,
         policies={site: policy.record for site, policy in run.policies.items()},
     )
@@ -145,7 +148,7 @@ def _check_changes(run: Run) -> bool:
     """
     path = run.folder / JOB_FILE
     try:
-        before = _with_own_quorum(run, load(path))
+        before = _with_own_quorum(run, load_stored(path))
         completed = run.completed_rounds()
     except (JobFileError, ValueError) as e:
         log.warning("cannot compare the job with the previous attempt's %s: %s", path, e)

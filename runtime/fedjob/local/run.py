@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from ..api import FederatedJob
 from ..api.result import JobResult
 from ..errors import StateError
+from ..jobfile import defaults
 from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
     HISTORY_FILE,
@@ -48,6 +49,7 @@ class Run:
     watched: bool = False  # whether the processes serve metrics at the addresses in targets.json
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1
+    defaults_version: str = defaults.CURRENT  # the release whose defaults the run began with
     uid: str = ""
     attempt: int = 1
     at_once: int = field(init=False)  # the number of sites that work at the same time

@@ -15,8 +15,9 @@ from ..api.limits import COMPARED_BYTES, WORKING_FILES
 from ..base.text.formatting import names_text
 from ..base.text.sanitize import one_line
 from ..errors import ConfigError
-from ..jobfile import JobFileError, load
+from ..jobfile import JobFileError
 from ..jobfile.job_folder import is_job_file, walk
+from ..jobfile.load import load_stored
 from . import run_folder
 from .report.compared_run import ComparedRun
 from .report.comparison import Comparison
@@ -67,7 +68,7 @@ def read_comparison(folders: Mapping[str, Path], over: Sequence[str] = ()) -> Co
 
 def _job(folder: Path) -> FederatedJob | None:
     try:
-        job = load(folder / run_folder.JOB_FILE)
+        job = load_stored(folder / run_folder.JOB_FILE)
     except JobFileError:
         return None
     with contextlib.suppress(ConfigError):  # a download has no such record

@@ -13,7 +13,8 @@ from typing import IO, Any
 from ..base.files import atomic_write
 from ..base.text.formatting import version_text
 from ..errors import ConfigError, StateError
-from ..jobfile import JobFileError, load
+from ..jobfile import JobFileError, defaults
+from ..jobfile.load import load_stored
 from ..server.state import formats
 from ..telemetry.records import HISTORY_FILE, STATUS_FILE
 
@@ -100,6 +101,7 @@ def recall(folder: Path) -> dict[str, Any]:
             "keys": Path(str(saved.get("keys", ""))),
             "in_place": bool(saved.get("inPlace")),
             "quorum_of_one": bool(saved.get("quorumOfOne")),
+            "defaults_version": _read_release(saved.get("defaults", defaults.UNRECORDED)),
             "sites": int(saved.get("sites", 0)),
             "policies": {
                 site: {name: str(each[name]) for name in ("file", "digest")}
@@ -114,12 +116,19 @@ def recall(folder: Path) -> dict[str, Any]:
         ) from e
 
 
+def _read_release(text: str) -> str:
+    """Return a release as MAJOR.MINOR. Raises ValueError unless this fedjob knows its defaults."""
+    if not defaults.is_since(defaults.CURRENT, text):
+        raise ValueError(f"it has the defaults of fedjob {text}, which is newer")
+    return text
+
+
 def _upgrade_record(saved: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Complete a record of fedjob 0.1, which names no job. Its scripts ran in place, and its default quorum was 1."""
     if "job" in saved:
         return saved
     try:
-        name = load(folder / JOB_FILE).metadata.name
+        name = load_stored(folder / JOB_FILE).metadata.name
     except JobFileError:
         name = folder.name.rpartition("-")[0]
     return {"job": name, "inPlace": True, "quorumOfOne": True, **saved}
@@ -145,6 +154,7 @@ def remember(
     keys: Path,
     in_place: bool = False,
     quorum_of_one: bool = False,
+    defaults_version: str = defaults.CURRENT,
     sites: int = 0,
     policies: Mapping[str, Mapping[str, str]] | None = None,
 ) -> None:
@@ -154,6 +164,7 @@ def remember(
     0. policies: by site.
     """
     saved = {"format": formats.RUN_RECORD, "job": job, "uid": uid, "attempt": attempt, "keys": str(keys)}
+    saved["defaults"] = defaults_version
     saved |= {"sites": sites} if sites else {}
     saved |= {"policies": policies} if policies else {}
     atomic_write(folder / RECORD, json.dumps({**saved, "inPlace": in_place, "quorumOfOne": quorum_of_one}).encode())

@@ -21,6 +21,7 @@ from fedjob.api.v1alpha1.adoption import (
     requested_claim,
 )
 from fedjob.base.text.sanitize import one_line
+from fedjob.jobfile import defaults
 
 from ... import names
 from ...resources.observed import EarlierVolume, Observed, Raw, condition, stamp
@@ -108,7 +109,8 @@ def _find_objection(context: Context, volume: EarlierVolume) -> str:
 
 def _find_changed_fields(context: Context, record: VolumeRecord) -> list[str]:
     """Return the fields that keep the job from a volume. The server of an unfinished job compares all others."""
-    present = volume_record.digest_spec(context.job)
+    version = record.status.defaults_version or defaults.UNRECORDED
+    present = volume_record.digest_spec(defaults.fill(context.job, version))
     is_complete = condition({"status": _read_status(record)}, "Complete")[0] == TRUE
     fields = present if is_complete else volume_record.FIXED_FIELDS
     return [field for field in fields if record.spec.get(field) != present[field]]

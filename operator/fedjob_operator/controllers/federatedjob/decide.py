@@ -34,7 +34,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from fedjob.api import FederatedJob
-from fedjob.jobfile import JobFileError, validate
+from fedjob.jobfile import JobFileError, defaults, validate
 
 from ...resources import legacy
 from ...resources.observed import Observed, Raw
@@ -119,7 +119,7 @@ def read(raw: Raw) -> FederatedJob:
         "spec": raw["spec"],
         "metadata": {"name": name, "namespace": raw["metadata"]["namespace"]},
     }
-    return validate(document, name)
+    return validate(document, name, defaults_version=defaults.version_of(raw.get("status")))
 
 
 def _report_invalid_spec(seen: Observed, now: datetime, error: JobFileError) -> Plan:

@@ -9,6 +9,7 @@ from fedjob.api import JobSpec
 from fedjob.api.restart_policy import Budget
 from fedjob.api.result import JobResult
 from fedjob.base import earlier_messages
+from fedjob.jobfile import defaults
 
 from ...resources.initial_model import NO_INITIAL_MODEL, InitialModel, read_initial_model
 from ...resources.observed import Raw, condition, moment
@@ -30,6 +31,7 @@ class PersistedState:
     storage_class: of the server's volume, which cannot change even if the installation's default does.
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
     compatibility_version: "0.1" if the job keeps other defaults, else ""; see `legacy.normalize_job`.
+    defaults_version: the release whose defaults the job has; see `fedjob.jobfile.defaults`.
     completed_rounds: the most that were reported before the server's present run.
     continued_after: the last attempt that failed and was continued, or after which the sites changed; 0 for none.
     awaits_all_sites: each attempt waits for every site's decision, by spec.startWhen or its default.
@@ -51,6 +53,7 @@ class PersistedState:
     quorum: int = 0
     server_image: str = ""
     compatibility_version: str = ""
+    defaults_version: str = defaults.CURRENT
     completed_rounds: int = 0
     initial: InitialModel = NO_INITIAL_MODEL
     continued_after: int = 0
@@ -88,6 +91,7 @@ def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
         quorum=_quorum(status, spec) if spec else _read_count(status, "quorum"),
         server_image=_read_text(server, "image") or runtime_image,  # version 0.1 had one image for scripts and servers
         compatibility_version=_read_text(status, "compatibilityVersion"),
+        defaults_version=defaults.version_of(status),
         completed_rounds=_read_count(server, "completedRounds"),
         continued_after=_read_count(server, "continuedAfter"),
         awaits_all_sites=_awaits_all_sites(status, spec),

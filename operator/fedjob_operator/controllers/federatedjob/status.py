@@ -11,6 +11,7 @@ from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.reasons import REMOVED
 from fedjob.base.text.formatting import names_text, seconds_text
+from fedjob.jobfile import defaults
 from fedjob.telemetry import missing_sites
 
 from ... import names
@@ -46,7 +47,7 @@ _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
-    "startWhen", "missingSites", "failureValues",
+    "defaultsVersion", "startWhen", "missingSites", "failureValues",
 )  # fmt: skip
 
 
@@ -233,6 +234,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "runtimeImage": memory.image or None,
         "quorum": memory.quorum or None,
         "compatibilityVersion": memory.compatibility_version or None,
+        "defaultsVersion": None if memory.defaults_version == defaults.UNRECORDED else memory.defaults_version,
         "startWhen": "AllDecided" if memory.awaits_all_sites else None,
         "startTime": _time(memory.started_at),
         "runningTime": _time(memory.running_at),

@@ -27,7 +27,9 @@ from .persisted import PersistedState
 FIXED_FIELDS: Final = ("spec.workflow.type", "spec.model", "spec.server.aggregators")
 """What no job can change between attempts."""
 
-_OF_EVERY_JOB: Final = ("attempt", "runtimeImage", "quorum", "compatibilityVersion", "initialModel", "runningTime")
+_OF_EVERY_JOB: Final = (
+    "attempt", "runtimeImage", "quorum", "compatibilityVersion", "defaultsVersion", "initialModel", "runningTime",
+)  # fmt: skip
 _OF_AN_ENDED_JOB: Final = (
     "startTime", "completionTime", "suspendedSeconds", "waitingSeconds", "failureValues", "progress", "metrics", "model",
     "missingSites",

@@ -5,7 +5,7 @@ The `title` of a constrained string describes its pattern in words, for error me
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Self
+from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, TypeAdapter, ValidationError, model_validator
 from pydantic.alias_generators import to_camel
@@ -14,6 +14,7 @@ from pydantic_core import PydanticCustomError
 from ..quantity import number
 
 RULES_BROKEN = "rules_broken"
+FORMER_DEFAULT = "x-former-default"  # in a schema; see `hide_default`
 MAX_SECONDS = 31_536_000
 MAX_ROUND_SECONDS = 2_592_000
 
@@ -319,6 +320,11 @@ class Part(BaseModel):
     def _broken_rules(self) -> Iterable[Broken]:
         """Yield every broken rule between fields. Called once each field is valid by itself."""
         return ()
+
+
+def hide_default(schema: dict[str, Any]) -> None:
+    """Keep a field's default from the readers of its schema, because `jobfile.defaults` chooses another one."""
+    schema[FORMER_DEFAULT] = schema.pop("default")
 
 
 def byte_count(quantity: str) -> int:

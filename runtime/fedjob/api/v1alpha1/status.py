@@ -357,6 +357,13 @@ class JobStatus(Status):
         default=None,
         description="Set if the job started with other defaults, which it keeps: a serverLostSeconds of 600, and its quorum.",
     )
+    defaults_version: str | None = Field(
+        default=None,
+        pattern=r"^[0-9]+\.[0-9]+$",
+        max_length=16,
+        title="a release, as MAJOR.MINOR",
+        description="Release whose defaults the job has. A job keeps them once it starts.",
+    )
     start_when: Literal["AllDecided"] | None = Field(
         default=None,
         description="Set if the job waits for every site's decision. A job keeps its default once it starts.",

@@ -6,7 +6,7 @@ from typing import Any
 
 from ...api import FederatedJob
 from ...api.v1alpha1.names import FEDERATED_JOB
-from ...jobfile import JobFileError, validate
+from ...jobfile import JobFileError, defaults, validate
 from ...trust.policy.assignment import requested
 from ..access.identity import look_up_user
 from ..client import APPLY, FIELD_MANAGER, Connection
@@ -68,8 +68,10 @@ async def _apply(cluster: Connection, document: Raw, *more: tuple[str, str]) -> 
 
 def _asks_the_same(stored: Raw, document: Raw) -> bool:
     """Whether a job on the cluster asks its sites for what the document does, and begins with the same model."""
+    version = defaults.version_of(stored.get("status"))
     try:
-        return _asked(validate({**document, "spec": stored["spec"]})) == _asked(validate(document))
+        before = validate({**document, "spec": stored["spec"]}, defaults_version=version)
+        return _asked(before) == _asked(validate(document, defaults_version=version))
     except JobFileError:
         return False
 

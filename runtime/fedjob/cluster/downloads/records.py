@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...base.files import atomic_write
+from ...jobfile import JobFileError, defaults, validate
 from ...jobfile.load import dumped
 from ...telemetry import stored_report
 from ...telemetry.records import (
@@ -90,7 +92,7 @@ async def fetch_record(volume: Volume, path: Path) -> bool:
 
 
 def _write_job(job: Raw, folder: Path) -> None:
-    """Write job.yaml, without the fields that the cluster adds."""
+    """Write job.yaml, with the job's changed defaults and without the fields that the cluster adds."""
     metadata = {key: job["metadata"][key] for key in ("name", "namespace")}
     document = {
         "apiVersion": FEDERATED_JOB.api_version,
@@ -98,4 +100,7 @@ def _write_job(job: Raw, folder: Path) -> None:
         "metadata": metadata,
         "spec": job["spec"],
     }
+    with contextlib.suppress(JobFileError):  # an invalid job has not run
+        parsed = validate(document, defaults_version=defaults.version_of(job.get("status")))
+        document = defaults.write_out(parsed, document)
     atomic_write(folder / "job.yaml", dumped(document).encode())

@@ -14,7 +14,8 @@ from pathlib import Path
 from pydantic import TypeAdapter, ValidationError
 
 from ...errors import StateError
-from ...jobfile import JobFileError, load
+from ...jobfile import JobFileError
+from ...jobfile.load import load_stored
 from ...server.state import formats
 from ...telemetry.records import (
     BEST_FILE,
@@ -81,7 +82,7 @@ def read_run(folder: Path, progress: Callable[[int, int], None], *, best: bool =
         if status is None or status.state != "Complete":
             found = f"its state is {status.state}, expected Complete" if status else f"{STATUS_FILE} is missing"
             raise StateError(f"{folder} has no final model: {found}; wait for the run, or resume it")
-        resource, history = load(folder / _JOB_FILE), read_history(folder / HISTORY_FILE)
+        resource, history = load_stored(folder / _JOB_FILE), read_history(folder / HISTORY_FILE)
         workflow = resource.spec.workflow
         if not workflow.traits.has_global_model:
             raise StateError(f"{folder} has no model to export: the workflow {workflow.type} makes no global model")

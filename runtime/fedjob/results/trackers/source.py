@@ -12,7 +12,8 @@ from ...api import FederatedJob
 from ...base.text.formatting import version_text
 from ...base.text.sanitize import one_line
 from ...errors import StateError
-from ...jobfile import JobFileError, load
+from ...jobfile import JobFileError
+from ...jobfile.load import load_stored
 from ...telemetry.records import (
     HISTORY_FILE,
     STATUS_FILE,
@@ -58,7 +59,7 @@ class RunFolder:
         try:
             if (changed := (self.path / _JOB_FILE).stat().st_mtime_ns) != self._loaded[0]:
                 self._loaded = changed, None
-                self._loaded = changed, load(self.path / _JOB_FILE)
+                self._loaded = changed, load_stored(self.path / _JOB_FILE)
         except (OSError, JobFileError):
             return None
         return self._loaded[1]

@@ -1,0 +1,109 @@
+"""Defaults that have changed between releases, and which of them a job gets.  PURE
+
+The default on a model's field never changes, because it is the meaning of an absent field in assignments, approval digests
+and stored state, which other releases read too. A new default is instead filled in when a job is read. A job records the
+release whose defaults it started with, and never gets those of a later one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
+
+from pydantic import BaseModel
+from pydantic.alias_generators import to_camel
+
+from ..api import FederatedJob, JobSpec
+
+M = TypeVar("M", bound=BaseModel)
+
+CURRENT: Final = "0.6"
+"""The last release that has changed a default."""
+UNRECORDED: Final = "0.5"
+"""The defaults of a job that started without recording any. They are those of the models."""
+
+
+class ChangedDefault(NamedTuple):
+    """A field whose default a release has changed.
+
+    field: a path of attributes within the spec. choose: returns the default for a job, or None to keep the model's.
+    """
+
+    field: str
+    since: str
+    choose: Callable[[JobSpec], object]
+
+
+CHANGED: Final[tuple[ChangedDefault, ...]] = ()
+
+
+def version_of(status: Mapping[str, Any] | None) -> str:
+    """Return the release whose defaults a job on a cluster has, given its status."""
+    status = status or {}
+    has_started = "startTime" in status or "runningTime" in status  # an adopted volume brings only the latter
+    return str(status.get("defaultsVersion", UNRECORDED)) if has_started else CURRENT
+
+
+def is_since(version: str, release: str) -> bool:
+    """Return whether a job with the defaults of `version` has those that `release` introduced."""
+    return [int(part) for part in version.split(".")] >= [int(part) for part in release.split(".")]
+
+
+def fill(job: FederatedJob, version: str = CURRENT) -> FederatedJob:
+    """Return the job with the defaults of a release, in place of any that were filled in before.
+
+    The fields still count as unset, so that a dump with `exclude_unset` gives what the author wrote.
+    """
+    for change in CHANGED:
+        path = ["spec", *change.field.split(".")]
+        owner = _find_owner(job, path)
+        if owner is None:
+            continue
+        value = change.choose(job.spec) if is_since(version, change.since) else None
+        if value is None:
+            value = type(owner).model_fields[path[-1]].default
+        job = _replace(job, path, value)
+    return job
+
+
+def write_out(job: FederatedJob, document: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the document that a job was read from, with the defaults that `fill` gave the job."""
+    written = dict(document)
+    for change in CHANGED:
+        path = ["spec", *change.field.split(".")]
+        owner = _find_owner(job, path)
+        if owner is None:
+            continue
+        value = getattr(owner, path[-1])
+        if value != type(owner).model_fields[path[-1]].default:
+            written = _insert(written, path, value)
+    return written
+
+
+def _find_owner(job: FederatedJob, path: Sequence[str]) -> BaseModel | None:
+    """Return the part of a job that has a field. Returns None if no part has it, or if the author has set it."""
+    *parents, name = path
+    part: object = job
+    for parent in parents:
+        part = getattr(part, parent, None)
+    if not isinstance(part, BaseModel) or name not in type(part).model_fields:
+        return None
+    return None if name in part.model_fields_set else part
+
+
+def _replace(part: M, path: Sequence[str], value: object) -> M:
+    name, *inner = path
+    if inner:
+        value = _replace(getattr(part, name), inner, value)
+    copy = part.model_copy(update={name: value})
+    if name not in part.model_fields_set:
+        copy.model_fields_set.discard(name)
+    return copy
+
+
+def _insert(document: Mapping[str, Any], path: Sequence[str], value: object) -> dict[str, Any]:
+    name, *inner = path
+    key = to_camel(name)
+    if inner:
+        value = _insert(document.get(key) or {}, inner, value)
+    return {**document, key: value}
