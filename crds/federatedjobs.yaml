@@ -140,12 +140,12 @@ spec:
                         maxLength: 128
                         pattern: ^[^\s\x00]+$
                       goal:
-                        description: Whether a lower or a higher value is better.
+                        description: 'Whether a lower or a higher value is better. Default: the direction of a well-known metric, such as val_loss
+                          or accuracy; any other metric requires a goal.'
                         type: string
                         enum:
                         - Minimize
                         - Maximize
-                        default: Maximize
                       value:
                         description: Stop once the metric is at least (Maximize) or at most (Minimize) this value.
                         type: number
@@ -1408,7 +1408,6 @@ spec:
                     type: object
                     required:
                     - metric
-                    - goal
                     properties:
                       metric:
                         description: 'Name of a metric with which the sites score the model that they receive. Its mean over the sites, weighted
@@ -1418,7 +1417,8 @@ spec:
                         maxLength: 128
                         pattern: ^[^\s\x00]+$
                       goal:
-                        description: Whether a lower or a higher value is better.
+                        description: 'Whether a lower or a higher value is better. Default: the direction of a well-known metric, such as val_loss
+                          or accuracy; any other metric requires a goal.'
                         type: string
                         enum:
                         - Minimize
@@ -2232,9 +2232,6 @@ spec:
             - rule: '!(self.workflow.type == ''BoostedTrees'') || self.workflow.clientsPerRound == 0 && self.workflow.close == ''Deadline'' &&
                 !has(self.workflow.maxExamples)'
               message: 'workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites'
-            - rule: '!(self.workflow.type == ''BoostedTrees'') || !(self.workflow.?stopWhen.?metric.orValue('''') in [''loss'', ''train_loss'',
-                ''rmse'', ''mae'']) || self.workflow.stopWhen.goal == ''Minimize'''
-              message: 'workflow.stopWhen.goal: must be Minimize for a loss of BoostedTrees'
             - rule: '!(self.workflow.type == ''BoostedTrees'') || (self.workflow.?options.?objective.orValue('''') == ''MultiClass'') == self.workflow.?options.?classes.hasValue()'
               message: 'workflow.options.classes: must be set if, and only if, the objective is MultiClass'
             - rule: '!(self.workflow.type == ''BoostedTrees'') || size(self.workflow.?options.?classWeights.orValue([])) in [0, self.workflow.?options.?objective.orValue('''')
@@ -3119,22 +3116,24 @@ spec:
             dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may name this one.
             Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
-            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
-            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue('FedAvg')] ==
-            [oldSelf.spec.?workflow.?type.orValue('FedAvg')] && [self.spec.?model.?base.?name] == [oldSelf.spec.?model.?base.?name] && [self.spec.?model.?base.?revision]
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
+            == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')] && [self.spec.?model.?base.?name] == [oldSelf.spec.?model.?base.?name] && [self.spec.?model.?base.?revision]
             == [oldSelf.spec.?model.?base.?revision] && [self.spec.?model.?base.?path] == [oldSelf.spec.?model.?base.?path] && [self.spec.?model.?base.?digest]
             == [oldSelf.spec.?model.?base.?digest] && [self.spec.?model.?base.?size] == [oldSelf.spec.?model.?base.?size] && [self.spec.?model.?initial.?path]
             == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob] == [oldSelf.spec.?model.?initial.?fromJob] && [self.spec.?model.?initial.?digest]
-            == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue('Full')]
-            == [oldSelf.spec.?model.?exchange.?params.orValue('Full')] && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])]
-            && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue('Keep')]
-            == [oldSelf.spec.?model.?exchange.?dtype.orValue('Keep')] && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])]
-            && [self.spec.?model.?exchange.?losslessDeltas] == [oldSelf.spec.?model.?exchange.?losslessDeltas] && [self.spec.?model.?exchange.?maxBytes.orValue('256Gi')]
-            == [oldSelf.spec.?model.?exchange.?maxBytes.orValue('256Gi')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
-            && [self.spec.?model.?best.?goal] == [oldSelf.spec.?model.?best.?goal] && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver]
-            && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)] && [self.spec.?server.?storage.?storageClassName]
-            == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]
+            == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue(''Full'')]
+            == [oldSelf.spec.?model.?exchange.?params.orValue(''Full'')] && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])]
+            && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue(''Keep'')]
+            == [oldSelf.spec.?model.?exchange.?dtype.orValue(''Keep'')] && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])]
+            && [self.spec.?model.?exchange.?losslessDeltas] == [oldSelf.spec.?model.?exchange.?losslessDeltas] && [self.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')]
+            == [oldSelf.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
+            && [self.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] ==
+            [oldSelf.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] &&
+            [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)]
+            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
+            == [oldSelf.spec.?server.?aggregators.orValue(0)]'
           message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
             create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
@@ -3277,8 +3276,9 @@ spec:
             == [oldSelf.spec.?workflow.?close.orValue(''Deadline'')] && [self.spec.?workflow.?roundTimeoutSeconds.orValue(3600)] == [oldSelf.spec.?workflow.?roundTimeoutSeconds.orValue(3600)]
             && [self.spec.?workflow.?maxExamples.orValue(1000000000)] == [oldSelf.spec.?workflow.?maxExamples.orValue(1000000000)] && [self.spec.?workflow.?seed.orValue(0)]
             == [oldSelf.spec.?workflow.?seed.orValue(0)] && [self.spec.?workflow.?stopWhen.?metric] == [oldSelf.spec.?workflow.?stopWhen.?metric]
-            && [self.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] == [oldSelf.spec.?workflow.?stopWhen.?goal.orValue(''Maximize'')] &&
-            [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
+            && [self.spec.?workflow.?stopWhen.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))]
+            == [oldSelf.spec.?workflow.?stopWhen.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))]
+            && [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
             == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.orValue(self.spec.workflow.type in
             [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] == [oldSelf.spec.?workflow.?options.?evaluate.orValue(oldSelf.spec.workflow.type
             in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation''] ? true : false)] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]

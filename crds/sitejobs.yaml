@@ -336,12 +336,12 @@ spec:
                         maxLength: 128
                         pattern: ^[^\s\x00]+$
                       goal:
-                        description: Whether a lower or a higher value is better.
+                        description: 'Whether a lower or a higher value is better. Default: the direction of a well-known metric, such as val_loss
+                          or accuracy; any other metric requires a goal.'
                         type: string
                         enum:
                         - Minimize
                         - Maximize
-                        default: Maximize
                       value:
                         description: Stop once the metric is at least (Maximize) or at most (Minimize) this value.
                         type: number

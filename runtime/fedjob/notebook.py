@@ -12,7 +12,8 @@ from typing import Any
 from .base.screen import console
 from .base.text.sanitize import one_line
 from .errors import JobFailed
-from .jobfile import Override, load, validate
+from .jobfile import Override, defaults, loads, validate
+from .jobfile.load import text_of
 from .local import execution
 from .local.paths import usable
 from .local.policy_files import for_run
@@ -120,10 +121,13 @@ def run(
     sites: int | None = None,
 ) -> CompleteRun:
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
+    version = None if resume else defaults.CURRENT  # a resumed run has recorded its own
     if isinstance(job, Mapping):
-        parsed, source = validate(dict(job), overrides=overrides, sites=sites, warn=True), Path.cwd()
+        parsed = validate(dict(job), overrides=overrides, sites=sites, warn=True, defaults_version=version)
+        source = Path.cwd()
     else:
-        parsed, source = load(job, overrides, sites), Path(job).resolve().parent
+        parsed = loads(text_of(job), os.fspath(job), overrides, sites, defaults_version=version)
+        source = Path(job).resolve().parent
     parsed = pin_base(parsed, source)
     admitting = for_run(policies, parsed)
     with usable(f"runs {runs}"):

@@ -198,6 +198,8 @@ def _server_config(
         accept=tuple(accept) or None,
     )
     _check_evaluators(spec, evaluate_only)
+    for rule in defaults.broken_rules(spec, defaults.CURRENT):
+        raise ValueError(f"{'.'.join(map(str, rule.path))}: expected {rule.allowed}")
     has_initial = model is not None and workflow.traits.starts_from_model
     workflow_file = file_of(workflow)
     code = Path(workflow_file).read_text(encoding="utf-8") if workflow_file else ""

@@ -50,7 +50,12 @@ while fedjob.receive(into=weights):
 def test_an_update_outlives_rounds_a_killed_server_and_an_interrupted_run(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:
-    workflow = {"type": "FedBuff", "rounds": 9, "quorum": 1, "stopWhen": {"metric": "is_b", "value": 1}}
+    workflow = {
+        "type": "FedBuff",
+        "rounds": 9,
+        "quorum": 1,
+        "stopWhen": {"metric": "is_b", "goal": "Maximize", "value": 1},
+    }
     job = new_job(ASYNCHRONOUS, "ab", workflow={**workflow, "options": {"evaluate": True}})
     for name in ("hold-b-0", "hold-a-2", "hold-a-3"):
         (job / name).touch()

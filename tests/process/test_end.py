@@ -119,7 +119,7 @@ def test_a_job_that_stopped_early_ends_once_wherever_its_server_is_killed(
     host: Callable[..., Hosted], tmp_path: Path
 ) -> None:
     environment = mortal(tmp_path, rounds=2)
-    rule = {"metric": "score", "patienceRounds": 1}
+    rule = {"metric": "score", "goal": "Maximize", "patienceRounds": 1}
     workflow = {"rounds": 9, "quorum": 2, "stopWhen": rule, "options": {"evaluate": True}}
     run = host("ab", environment=environment(1), workflow=workflow)
     sites = [Site(run.puppet(name)) for name in "ab"]

@@ -204,7 +204,7 @@ def test_with_over_sampling_a_round_closes_at_its_quorum(
 def test_a_job_ends_early_and_still_evaluates(
     rule: dict[str, Any], scores: list[float], reason: str, host: Callable[..., Hosted]
 ) -> None:
-    workflow = {"rounds": 9, "stopWhen": {"metric": "score", **rule}, "options": {"evaluate": True}}
+    workflow = {"rounds": 9, "stopWhen": {"metric": "score", "goal": "Maximize", **rule}, "options": {"evaluate": True}}
     run = host("a", workflow=workflow)
     a = run.puppet("a")
     a.offer(ZEROS)
@@ -225,7 +225,7 @@ def test_a_job_ends_early_and_still_evaluates(
 def test_a_stop_metric_that_no_site_sends_is_a_condition_with_those_that_they_send(
     host: Callable[..., Hosted], until: Callable[..., Any]
 ) -> None:
-    run = host("a", workflow={"rounds": 2, "stopWhen": {"metric": "acuracy", "patienceRounds": 1}})
+    run = host("a", workflow={"rounds": 2, "stopWhen": {"metric": "acuracy", "goal": "Maximize", "patienceRounds": 1}})
     a = run.puppet("a")
     a.offer(ZEROS)
     answer(0, a, metrics={"accuracy": 0.5})

@@ -98,7 +98,7 @@ def test_every_site_gets_the_bytes_of_the_hub(new_job, tmp_path, kind):
     save_file({"w": np.zeros(300_000, np.float32), "h": np.ones(3, np.float16)}, tmp_path / "start.safetensors")
     initial = {"initial": {"path": str(tmp_path / "start.safetensors")}}
     spec = {
-        "sampled": {"workflow": {"rounds": 9, "clientsPerRound": 1, "stopWhen": {"metric": "m", "value": 0.5}}},
+        "sampled": {"workflow": {"rounds": 9, "clientsPerRound": 1, "stopWhen": {"metric": "m", "goal": "Maximize", "value": 0.5}}},
         "masks": {"privacy": {"secureAggregation": "Masks"}},
         "noise": {"privacy": {"differential": {"unit": "Site", "epsilon": 8.0}}, "model": initial},
         "ranks": {"trainer": {"command": ["python", "train.py"], "processesPerNode": 2}},

@@ -25,7 +25,7 @@ from fedjob.api.v1alpha1.workflow_lists import (
     UNSCORED,
     WITHOUT_EVALUATORS,
 )
-from fedjob.api.v1alpha1.workflows.boosted_trees import LOSSES, OF_SUMS, OF_TREES
+from fedjob.api.v1alpha1.workflows.boosted_trees import OF_SUMS, OF_TREES
 
 from .unchanged import unchanged
 
@@ -335,11 +335,6 @@ _BOOSTED_TREES: Final = tuple(
         (
             "self.workflow.clientsPerRound == 0 && self.workflow.close == 'Deadline' && !has(self.workflow.maxExamples)",
             "workflow: clientsPerRound, close and maxExamples must not be set for BoostedTrees, which sums all sites",
-        ),
-        (
-            f"!(self.workflow.?stopWhen.?metric.orValue('') in {list(LOSSES)})"
-            " || self.workflow.stopWhen.goal == 'Minimize'",
-            "workflow.stopWhen.goal: must be Minimize for a loss of BoostedTrees",
         ),
         (
             f"({_OBJECTIVE} == 'MultiClass') == self.workflow.?options.?classes.hasValue()",

@@ -250,7 +250,11 @@ def run(
 
             request = Request(file, given, options, files or (), include or (), policy or (), image, engine)
             rehearsals = plan_rehearsals(request)
-        series = rehearsals.series if rehearsals else plan_series(text_of(file), str(file), given, options, sites)
+        series = (
+            rehearsals.series
+            if rehearsals
+            else plan_series(text_of(file), str(file), given, options, sites, resume=resume)
+        )
         series = series.map_jobs(lambda each: pin_base(each, file.resolve().parent))
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))

@@ -27,7 +27,7 @@ def baseline_of(job: FederatedJob) -> FederatedJob:
     for part, fields in _DROPPED.items():
         if part in spec:
             spec[part] = {name: value for name, value in spec[part].items() if name not in fields}
-    return validate(document, _OPTION)
+    return validate(document, _OPTION, defaults_version=None)  # its rules for stopping are those of the job
 
 
 def _why_no_baseline(job: FederatedJob) -> str:

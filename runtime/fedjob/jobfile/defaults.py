@@ -7,13 +7,15 @@ release whose defaults it started with, and never gets those of a later one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pydantic import BaseModel
 from pydantic.alias_generators import to_camel
 
 from ..api import FederatedJob, JobSpec
+from ..api.v1alpha1.fields import Broken
+from .metric_goals import broken_goal_rules, infer_goal
 
 M = TypeVar("M", bound=BaseModel)
 
@@ -34,7 +36,18 @@ class ChangedDefault(NamedTuple):
     choose: Callable[[JobSpec], object]
 
 
-CHANGED: Final[tuple[ChangedDefault, ...]] = ()
+def _choose_stop_goal(spec: JobSpec) -> str | None:
+    return infer_goal(spec.workflow.stop_when.metric) if spec.workflow.stop_when else None
+
+
+def _choose_best_goal(spec: JobSpec) -> str | None:
+    return infer_goal(spec.model.best.metric) if spec.model.best else None
+
+
+CHANGED: Final[tuple[ChangedDefault, ...]] = (
+    ChangedDefault("workflow.stop_when.goal", since="0.6", choose=_choose_stop_goal),
+    ChangedDefault("model.best.goal", since=UNRECORDED, choose=_choose_best_goal),  # was required, so no job lacks it
+)
 
 
 def version_of(status: Mapping[str, Any] | None) -> str:
@@ -64,6 +77,15 @@ def fill(job: FederatedJob, version: str = CURRENT) -> FederatedJob:
             value = type(owner).model_fields[path[-1]].default
         job = _replace(job, path, value)
     return job
+
+
+def broken_rules(spec: JobSpec, version: str) -> Iterator[Broken]:
+    """Yield the rules that a job breaks among those that came with its defaults; paths start at the spec."""
+    is_new = is_since(version, "0.6")
+    if (stop := spec.workflow.stop_when) and is_new:
+        yield from broken_goal_rules(stop, ("workflow", "stopWhen"))
+    if (best := spec.model.best) and (is_new or "goal" not in best.model_fields_set):
+        yield from broken_goal_rules(best, ("model", "best"))
 
 
 def write_out(job: FederatedJob, document: Mapping[str, Any]) -> dict[str, Any]:

@@ -152,7 +152,7 @@ def _problems(details: ErrorDetails, spots: Mapping[FieldPath, Spot], model: typ
     if details["type"] == "union_tag_invalid":
         return [_problem(_unknown_type(details["input"]["type"]), (*path, "type"), spots)]
     if details["type"] == RULES_BROKEN:
-        return [_rule(path, rule, spots) for rule in details["ctx"]["broken"]]
+        return [describe_rule(path, rule, spots) for rule in details["ctx"]["broken"]]
     if details["type"] == "extra_forbidden":
         return [_problem(_foreign(details["loc"]) or unknown_field(details["loc"], model), path, spots)]
     node = find(details["loc"], model)
@@ -167,7 +167,8 @@ def _problems(details: ErrorDetails, spots: Mapping[FieldPath, Spot], model: typ
     return [_problem(f"got {_given(value, spot)}, expected {expected}", place, spots)]
 
 
-def _rule(start: FieldPath, rule: Broken, spots: Mapping[FieldPath, Spot]) -> Problem:
+def describe_rule(start: FieldPath, rule: Broken, spots: Mapping[FieldPath, Spot]) -> Problem:
+    """Return the problem of a broken rule. start: the path of the part that has the rule."""
     path = (*start, *rule.path)
     given = "missing" if rule.given is None else f"got {_given(rule.given, spots.get(path))}"
     return _problem(f"{given}, expected {rule.allowed}", path, spots)

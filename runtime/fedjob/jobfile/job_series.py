@@ -9,11 +9,13 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NoReturn
 
 from fedjob.api import FederatedJob
 from fedjob.api.limits import SERIES_JOBS
 from fedjob.base.text.formatting import names_text, plural
+from fedjob.jobfile import defaults
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.errors import JobFileError, Problem, shown
 from fedjob.jobfile.load import loads
@@ -90,25 +92,30 @@ class Series:
 
 
 def plan_series(
-    text: str, source: str, overrides: Sequence[Override], options: SeriesOptions, sites: int | None = None
+    text: str,
+    source: str,
+    overrides: Sequence[Override],
+    options: SeriesOptions,
+    sites: int | None = None,
+    *,
+    resume: bool = False,
 ) -> Series:
     """Return the jobs for every combination of values, each followed by its baseline. Raises JobFileError.
 
     Without options, that is the file's job alone. text, source, overrides, sites: as for `loads`.
+    resume: the jobs may have started with the defaults of an earlier release.
     """
+    read = partial(loads, text, source, sites=sites, defaults_version=None if resume else defaults.CURRENT)
     axes = [parse_axis(each) for each in options.vary]
     _check_size(axes, options)
-    first = loads(text, source, [*overrides, *(axis[0] for axis in axes)], sites)
+    first = read([*overrides, *(axis[0] for axis in axes)])
     if not options:
         return Series(first.metadata.name, (Member(first, ()),))
     if options.seeds is not None:
         seeds = range(first.spec.workflow.seed, first.spec.workflow.seed + options.seeds)
         axes.append([Override(SEED_FIELD, str(seed), "--seeds") for seed in seeds])
 
-    members = [
-        Member(loads(text, source, [*overrides, *settings], sites, warn=False), settings)
-        for settings in itertools.product(*axes)
-    ]
+    members = [Member(read([*overrides, *settings], warn=False), settings) for settings in itertools.product(*axes)]
     _check_distinct(members)
     if options.baseline:
         members = _add_baselines(members)

@@ -48,7 +48,7 @@ def loads(
     sites: int | None = None,
     *,
     warn: bool = True,
-    defaults_version: str = defaults.CURRENT,
+    defaults_version: str | None = defaults.CURRENT,
 ) -> FederatedJob:
     """Return the job in `text`. source: file name for messages; its suffix sets the format. Raises JobFileError."""
     reader = READERS.get(Path(source).suffix.lower())
@@ -70,13 +70,14 @@ def validate(
     sites: int | None = None,
     *,
     warn: bool = False,
-    defaults_version: str = defaults.CURRENT,
+    defaults_version: str | None = defaults.CURRENT,
 ) -> FederatedJob:
     """Return the job in a document of plain mappings, lists and scalars, with camelCase names. Raises JobFileError.
 
     spots: positions of the values in `source`, for messages. overrides: fields to change. sites: number of sites to
     put in the place of the listed ones. warn: log the fields that have no value, for a document that a user has written.
-    defaults_version: the release whose defaults the job has, if it has started.
+    defaults_version: the release whose defaults the job has. If that is not known yet, None gives it the current ones, and
+    leaves `check_defaults` to the caller.
     """
     document, spots = overridden(document, spots or {}, overrides)
     if not isinstance(document, dict):
@@ -88,7 +89,9 @@ def validate(
         job = FederatedJob.model_validate(document, by_alias=True, by_name=False)
     except ValidationError as error:
         raise errors.from_validation(error, source, spots) from None
-    job = defaults.fill(job, defaults_version)
+    job = defaults.fill(job, defaults_version or defaults.CURRENT)
+    if defaults_version is not None:
+        check_defaults(job, defaults_version, source, spots)
     if blank := list(empty_fields.errors(document, spots)):
         raise JobFileError(source, blank)
     if problem := added_rounds.problem(job.spec, spots):
@@ -97,6 +100,13 @@ def validate(
         for problem in list(empty_fields.warnings(document, spots))[: errors.MAX_PROBLEMS]:
             log.warning("warning: %s", errors.problem_line(source, problem))
     return job
+
+
+def check_defaults(job: FederatedJob, version: str, source: str, spots: Mapping[FieldPath, Spot]) -> None:
+    """Raise JobFileError if a job breaks a rule that came with the defaults of a release."""
+    problems = [errors.describe_rule(("spec",), rule, spots) for rule in defaults.broken_rules(job.spec, version)]
+    if problems:
+        raise JobFileError(source, problems)
 
 
 def to_yaml(job: FederatedJob) -> str:

@@ -17,7 +17,7 @@ from ..api.config import ServerConfig, path_read
 from ..base.files import atomic_write, make_folder, sync_folder
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, defaults, synthetic_data, to_yaml
-from ..jobfile.load import load_stored
+from ..jobfile.load import check_defaults, load_stored
 from ..results import run_folder
 from ..results.run_folder import JOB_FILE, take_lock
 from ..server.state import attempts, formats
@@ -63,6 +63,8 @@ def prepared(run: Run, mode: Mode | None = None, *, resume: bool, awaits_scripts
                 run.uid = uuid.uuid4().hex
                 if resume:
                     _prepare_resume(run, mode)
+                else:
+                    _check_defaults(run)  # a resumed series also starts new jobs
                 _prepare_attempt(run, mode, awaits_scripts=awaits_scripts)
             has_begun = True
             yield run
@@ -110,6 +112,7 @@ def _prepare_resume(run: Run, mode: Mode) -> None:
     if saved["sites"] and not mode.has_generated_sites:  # else the file's few sites would take the place of the many
         raise ConfigError(f"{run.folder.name} began with --sites {saved['sites']}; repeat this option to resume it")
     mode.resume(run, was_in_place=saved["in_place"])
+    _check_defaults(run)
     run.job = _with_own_quorum(run, defaults.fill(run.job, run.defaults_version))
     policies.check_kept(saved["policies"], run.policies, run.job)
     if run.defaults_version != defaults.CURRENT:  # the job was admitted with today's defaults
@@ -133,6 +136,14 @@ def _remember(run: Run, mode: Mode) -> None:
         sites=len(run.job.spec.sites) if mode.has_generated_sites else 0,
         policies={site: policy.record for site, policy in run.policies.items()},
     )
+
+
+def _check_defaults(run: Run) -> None:
+    """Apply the rules that a job file is spared when it is read for --resume. Raises ConfigError."""
+    try:
+        check_defaults(run.job, run.defaults_version, run.job.metadata.name, {})
+    except JobFileError as e:
+        raise ConfigError(str(e)) from None
 
 
 def _with_own_quorum(run: Run, job: FederatedJob) -> FederatedJob:

@@ -1,4 +1,4 @@
-"""Early stopping in the server's loop: how many rounds remain, and warnings about a rule that cannot work."""
+"""Early stopping in the server's loop: how many rounds remain, and the condition about a rule that cannot work."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 from ..api import Workflow
 from ..telemetry.conditions import STOP_METRIC
 from ..telemetry.records import Condition, RoundRecord
-from ..workflows.early_stopping import maximized_loss, reached, unsent
+from ..workflows.early_stopping import reached, unsent
 from ..workflows.scored_sites import SiteList
 from .job_run import JobRun
 
@@ -44,8 +44,6 @@ def plan_rounds(workflow: Workflow, run: JobRun) -> Plan:
 def check_stop_metric(run: JobRun, record: RoundRecord) -> None:
     """Set a condition while no site sends the metric of `stopWhen`: a typo there would cost every further round."""
     workflow = run.spec.workflow
-    if record.round == 0 and (why := maximized_loss(workflow.stop_when)):
-        run.coordinator.warn("LossMaximized", why)
     if why := unsent(workflow.stop_when, list(record.metrics), workflow.rounds):
         run.coordinator.conditions.set(Condition(STOP_METRIC, "NotSent", why))
     else:

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import difflib
-import re
 from collections.abc import Sequence
 
 from ..api import StopWhen
 from ..base.text.sanitize import one_line
 from .ranking import Ranking
-
-_LOSSES = frozenset({"loss", "logloss", "error", "mse", "rmse", "mae", "perplexity"})
 
 
 def reached(rule: StopWhen, ranking: Ranking) -> str:
@@ -23,14 +20,6 @@ def reached(rule: StopWhen, ranking: Ranking) -> str:
         return f"{rule.metric} is {last:g}, {'at least' if sign > 0 else 'at most'} {rule.value:g}"
     if rule.patience_rounds is not None and ranking.waited >= rule.patience_rounds:
         return f"{rule.metric} has not improved on {best.value:g} for {rule.patience_rounds} rounds"
-    return ""
-
-
-def maximized_loss(rule: StopWhen | None) -> str:
-    """Return a warning if the rule seems to maximize a loss, as it does by default; else ""."""
-    words = {*re.findall("[a-z]+", rule.metric.lower())} if rule and rule.goal == "Maximize" else set()
-    if words & _LOSSES and not words & {"neg", "negative"}:
-        return "spec.workflow.stopWhen maximizes a metric that is named like a loss; if lower is better, set goal: Minimize"
     return ""
 
 

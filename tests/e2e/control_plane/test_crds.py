@@ -203,7 +203,6 @@ JOB_RULES += [
         (TREES, "workflow/options", {"objective": "MultiClass"}, "classes: must be set if"),
         (TREES, "workflow/options", {"classWeights": [1, 2, 3]}, "one weight for each class"),
         (TREES, "model", {"exchange": {"dtype": "BF16"}}, "initial and exchange must not be set"),
-        (TREES, "workflow/stopWhen", {"metric": "loss", "value": 0.1}, "must be Minimize for a loss"),
         (TREES, "workflow/quorum", 4, "must be the number of sites for BoostedTrees"),
         (WITHHOLDING, "workflow", {"type": "Alone", "rounds": 1, "clientsPerRound": 1}, "must not be set for Alone"),
         (REGRESSION, "workflow/maxExamples", 5, "stopWhen must not be set for Regression"),

@@ -47,7 +47,7 @@ def config(folder: Path, initial: Path) -> ServerConfig:
             "kind": "FederatedJob",
             "metadata": {"name": "power"},
             "spec": {
-                "workflow": {"rounds": ROUNDS, "stopWhen": {"metric": "score", "value": _STOPS_AT}},
+                "workflow": {"rounds": ROUNDS, "stopWhen": {"metric": "score", "goal": "Maximize", "value": _STOPS_AT}},
                 "trainer": {"command": ["true"]},
                 "sites": [{"name": name} for name in SITES],
             },

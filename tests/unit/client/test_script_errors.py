@@ -43,7 +43,7 @@ def test_an_initial_object_without_tensors_is_refused() -> None:
 
 def test_a_stop_metric_that_nobody_sends_is_a_condition_until_it_comes() -> None:
     text = """{"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": {
-      "workflow": {"rounds": 4, "stopWhen": {"metric": "acuracy", "value": 0.1}},
+      "workflow": {"rounds": 4, "stopWhen": {"metric": "acuracy", "goal": "Maximize", "value": 0.1}},
       "trainer": {"command": ["python", "t.py"]}, "sites": [{"name": "a"}]}}"""
     session = SimpleNamespace(conditions=Conditions())
     run: Any = SimpleNamespace(spec=loads(text, "j.json").spec, coordinator=session)

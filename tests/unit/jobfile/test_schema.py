@@ -84,7 +84,6 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "spec.sites.[].env.[].valueFrom.configMapKeyRef.key",
         "spec.model.exchange.filters.[].clip",
         "spec.model.best.metric",
-        "spec.model.best.goal",
         "spec.failurePolicy.rules.[].name",
         "spec.failurePolicy.rules.[].onExitCodes.values",
         "spec.failurePolicy.rules.[].action",

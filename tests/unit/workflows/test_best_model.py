@@ -37,7 +37,11 @@ BOTH = {"a": overfits, "b": overfits}
 @pytest.mark.parametrize("kind", [FedAvg, Median, FedBuff, Swarm, Cyclic, PeerCyclic])
 @pytest.mark.parametrize(
     "stop",
-    [PATIENT, StopWhen(metric="loss", goal="Minimize", value=0), StopWhen(metric="gain", value=0, patience_rounds=4)],
+    [
+        PATIENT,
+        StopWhen(metric="loss", goal="Minimize", value=0),
+        StopWhen(metric="gain", goal="Maximize", value=0, patience_rounds=4),
+    ],
     ids=["patience", "value", "both"],
 )
 def test_every_form_of_early_stopping_keeps_the_scored_model(kind, stop):

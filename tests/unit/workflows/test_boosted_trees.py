@@ -167,7 +167,7 @@ def test_withheld_metrics_leave_the_model_as_it_is():
 
 def test_a_loss_cannot_be_maximized():
     with pytest.raises(ValueError, match="a lower rmse is better"):
-        run(SITES, workflow={"stopWhen": {"metric": "rmse", "patienceRounds": 2}})
+        run(SITES, workflow={"stopWhen": {"metric": "rmse", "goal": "Maximize", "patienceRounds": 2}})
 
 
 def test_a_site_without_validation_rows_is_named():

@@ -92,12 +92,6 @@ def test_early_stopping_and_the_best_model_follow_the_pooled_metric_and_not_the_
     assert_pooled(result.history[-2].metrics, result.best)
 
 
-@pytest.mark.parametrize(("metric", "warns"), [("val_loss", True), ("neg_log_loss", False)])
-def test_maximizing_a_loss_gives_a_warning(metric, warns):
-    result = run(FedAvg(rounds=1, stopWhen={"metric": metric, "patienceRounds": 1}))
-    assert ("LossMaximized" in warned(result)) == warns
-
-
 def test_a_site_without_scores_is_left_out():
     result = run(main=partial(script, adds=lambda site, _: site != "b", metrics={}))
     assert_pooled(result.history[-1].metrics, result.params, "acd")

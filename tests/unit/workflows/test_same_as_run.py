@@ -51,7 +51,7 @@ def test_the_default_quorum_is_a_majority(network):
 
 
 def test_a_job_stops_early(network):
-    result = network(FedAvg(rounds=5, stop_when=StopWhen(metric="w", value=1)), START, {"a": adds})
+    result = network(FedAvg(rounds=5, stop_when=StopWhen(metric="w", goal="Maximize", value=1)), START, {"a": adds})
     assert (result.rounds, result.params["w"][0]) == (2, 2)
 
 

@@ -34,6 +34,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from fedjob.api import FederatedJob
+from fedjob.api.v1alpha1.adoption import adoption_of, requested_claim
 from fedjob.jobfile import JobFileError, defaults, validate
 
 from ...resources import legacy
@@ -119,6 +120,8 @@ def read(raw: Raw) -> FederatedJob:
         "spec": raw["spec"],
         "metadata": {"name": name, "namespace": raw["metadata"]["namespace"]},
     }
+    if requested_claim(raw) and not adoption_of(raw):  # the volume's record tells which defaults the job has
+        return validate(document, name, defaults_version=None)
     return validate(document, name, defaults_version=defaults.version_of(raw.get("status")))
 
 

@@ -41,6 +41,7 @@ from fedjob.api.v1alpha1.fields import (
     Sha256Hex,
     TensorPattern,
     byte_count,
+    hide_default,
     repeated,
 )
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
@@ -56,7 +57,7 @@ from fedjob.api.v1alpha1.privacy import (
 from fedjob.api.v1alpha1.study import Study
 from fedjob.api.v1alpha1.submitter import Token, Username
 from fedjob.api.v1alpha1.tracking import Tracker, broken_tracking_rules
-from fedjob.api.v1alpha1.workflow import broken_round_rules
+from fedjob.api.v1alpha1.workflow import GOAL_DESCRIPTION, broken_round_rules
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING, REPLACING, UNSCORED
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -421,7 +422,9 @@ class Best(Part):
         description="Name of a metric with which the sites score the model that they receive. Its mean over the "
         "sites, weighted by evaluated rows, decides."
     )
-    goal: Literal["Minimize", "Maximize"] = Field(description="Whether a lower or a higher value is better.")
+    goal: Literal["Minimize", "Maximize"] = Field(
+        default="Maximize", json_schema_extra=hide_default, description=GOAL_DESCRIPTION
+    )
 
 
 class ModelSpec(Part):

@@ -7,11 +7,15 @@ from pydantic import Field, GetCoreSchemaHandler, GetPydanticSchema, SerializerF
 from pydantic_core import CoreSchema, core_schema
 
 from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
-from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Part
+from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Part, hide_default
 from fedjob.api.v1alpha1.traits import Traits
 
 DEFAULT_TYPE: Final = "FedAvg"
 DEFAULT_ENCRYPTED_TYPE: Final = "Swarm"  # suggested to a job that must keep its models from the server
+GOAL_DESCRIPTION: Final = (
+    "Whether a lower or a higher value is better. Default: the direction of a well-known metric, such as val_loss or "
+    "accuracy; any other metric requires a goal."
+)
 
 
 class StopWhen(Part):
@@ -22,7 +26,7 @@ class StopWhen(Part):
         "by evaluated rows, is checked after each round."
     )
     goal: Literal["Minimize", "Maximize"] = Field(
-        default="Maximize", description="Whether a lower or a higher value is better."
+        default="Maximize", json_schema_extra=hide_default, description=GOAL_DESCRIPTION
     )
     value: float | None = Field(
         default=None, description="Stop once the metric is at least (Maximize) or at most (Minimize) this value."

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...base.text.formatting import names_text
-from ...jobfile import validate
+from ...jobfile import defaults, validate
 from ...pretrained.source import LocalBase
 from ...results.report.differences import differences
 from ..catalogs.check import check_catalogs
@@ -48,7 +48,8 @@ class Submission:
         """Return the fields in which the job on the cluster differs."""
         if self.before is None:
             return []
-        jobs = [stored(self.before), validate(self.document)]
+        version = defaults.version_of(self.before.get("status"))
+        jobs = [stored(self.before), validate(self.document, defaults_version=version)]
         fields = [each.field for each in differences(jobs) if each.field not in _SET_BY_COMMANDS]
         has_other_code = jobs[0].spec.trainer.files != jobs[1].spec.trainer.files
         return [*fields, "trainer.files"] if has_other_code else fields

@@ -35,7 +35,12 @@ BINDINGS = "/apis/rbac.authorization.k8s.io/v1"
 
 def job_spec(**workflow: Any) -> dict[str, Any]:
     return {
-        "workflow": {"rounds": 3, "options": {"evaluate": True}, "stopWhen": {"metric": "m", "value": 1.0}, **workflow},
+        "workflow": {
+            "rounds": 3,
+            "options": {"evaluate": True},
+            "stopWhen": {"metric": "accuracy", "value": 1.0},
+            **workflow,
+        },
         "trainer": {"files": {"train.py": "print('é')"}, "resources": {"limits": {"memory": "1Gi"}}},
         "sites": [{"name": SITE, "env": [{"name": "LR", "value": "0.1"}]}],
         "server": PLACED,

@@ -11,7 +11,6 @@ from fedjob.api.v1alpha1.workflow import Workflow
 
 Objective = Literal["Binary", "MultiClass", "Regression"]
 MOST_CLASSES = 64
-LOSSES = ("loss", "train_loss", "rmse", "mae")  # the metrics of which lower values are better
 OF_TREES = tuple(f"workflow.options.{name}" for name in ("objective", "classes", "bins"))
 """The fields that the model depends on."""
 OF_SUMS = tuple(f"workflow.options.{name}" for name in ("regLambda", "minChildWeight", "minSplitLoss", "classWeights"))
@@ -79,8 +78,6 @@ class BoostedTrees(Workflow):
     options: BoostedTreesOptions = Field(default_factory=BoostedTreesOptions, description="Options of the workflow.")
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (stop := self.stop_when) and stop.metric in LOSSES and stop.goal != "Minimize":
-            yield Broken(("stopWhen", "goal"), stop.goal, f"Minimize: a lower {stop.metric} is better")
         if self.clients_per_round:
             yield Broken(("clientsPerRound",), self.clients_per_round, "0: each tree is grown on all sites")
         if self.close != "Deadline":
