@@ -19,7 +19,7 @@ meta = {"num_examples": len(y[~test]), "num_evaluated": len(y[test])}
 while fedjob.is_running():
     fedjob.receive(into=model)
     metrics = {"accuracy": np.mean((x[test] @ model["weights"] > 0) == y[test])}
-    if fedjob.is_evaluate():
+    if not fedjob.is_train():
         fedjob.send(fedjob.FLModel(metrics=metrics, meta=meta))
         continue
     for _ in range(10):

@@ -197,7 +197,7 @@ def answer_task(client: fedjob.Client, app: ClientApp, project: Values, options:
         raise ValueError("the app does not evaluate; set workflow.options.evaluate to false")
     metrics = select_numbers(client, scores)
     meta = {"num_evaluated": evaluated} if scores else {}
-    if fedjob.is_evaluate():  # keeps no state, because a run that gets more rounds repeats this call
+    if not fedjob.is_train():  # keeps no state, because a run that gets more rounds repeats this call
         fedjob.send(fedjob.FLModel(metrics=metrics, meta=meta))
         return
 

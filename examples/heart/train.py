@@ -25,7 +25,7 @@ def main():
         probabilities = model.predict(params, x_test)  # of the global model, before local training
         fedjob.add_scores(test[data.LABEL], probabilities)  # for the AUC and curves of all hospitals' patients
         metrics = {"accuracy": ((probabilities > 0.5) == test[data.LABEL]).mean()}
-        if fedjob.is_evaluate():  # the final model
+        if not fedjob.is_train():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_examples": len(test)}))
         else:
             params = model.train(params, x, train[data.LABEL])

@@ -58,6 +58,9 @@ def main():
         net.load_state_dict(input_model.params)
         del input_model  # frees this model before the next one arrives
         accuracy = evaluate(net, test_loader)  # of the global model, before local training
+        if not flare.is_train():
+            flare.send(flare.FLModel(metrics={"accuracy": accuracy}))
+            continue
 
         net.train()
         steps = 0

@@ -35,6 +35,9 @@ print(f"{len(digits)} images; per digit, 0 to 9: {torch.bincount(digits, minleng
 meta = {"num_examples": len(digits), "num_evaluated": len(test)}  # weights of the update and the metrics
 
 while fedjob.is_running():
+    if fedjob.is_submit_model():
+        fedjob.skip("this script submits no model of its own")
+        continue
     received = fedjob.receive(into=model)
     accuracy = net.accuracy(model, test_images, test_digits)  # of the global model, before local training
 

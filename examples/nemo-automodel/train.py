@@ -63,7 +63,7 @@ def main():
         received = fedjob.receive(into=model)
         loss, tokens = recipe.evaluate()
         meta = {"num_examples": len(recipe.dataloader.dataset), "num_evaluated": tokens}
-        if fedjob.is_evaluate():
+        if not fedjob.is_train():
             fedjob.send(fedjob.FLModel(metrics={"val_loss": loss}, meta=meta))
             continue
         recipe.train_epoch(received.current_round)

@@ -16,8 +16,9 @@ model, optimizer, loader = fedjob.private(model, optimizer, dataset, batch_size=
 
 while fedjob.is_running():
     fedjob.receive(into=model)
-    for images, digits in loader:
-        optimizer.zero_grad()
-        torch.nn.functional.cross_entropy(model(images.to(device)), digits.to(device)).backward()
-        optimizer.step()
+    if fedjob.is_train():
+        for images, digits in loader:
+            optimizer.zero_grad()
+            torch.nn.functional.cross_entropy(model(images.to(device)), digits.to(device)).backward()
+            optimizer.step()
     fedjob.send(fedjob.FLModel(params=model.state_dict(), meta={"num_examples": len(dataset)}))

@@ -120,6 +120,9 @@ spec:
         meta = {"num_examples": len(mine), "num_evaluated": len(test_malignant)}  # weights of the update and the metrics
 
         while fedjob.is_running():
+            if fedjob.is_submit_model():
+                fedjob.skip("this script submits no model of its own")
+                continue
             received = fedjob.receive()
             params = received.params
             accuracy = model.accuracy(params, test_measurements, test_malignant)  # of the global model, before local training

@@ -56,7 +56,7 @@ def main():
 
     while fedjob.is_running():
         received = fedjob.receive(into=model.projector)
-        if fedjob.is_evaluate():
+        if not fedjob.is_train():
             fedjob.send(fedjob.FLModel(metrics={"accuracy": evaluate(model)}, meta=meta))
             continue
         random = np.random.default_rng([fedjob.get_seed(), received.current_round, *site.encode()])

@@ -36,7 +36,7 @@ def main():
     while fedjob.is_running():
         received = fedjob.receive()
         metrics = evaluate(received.params, x_test, y_test)  # of the global model, before local training
-        if fedjob.is_evaluate():  # the final model
+        if not fedjob.is_train():  # the final evaluation
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_evaluated": len(y_test)}))
             continue
 

@@ -68,10 +68,18 @@ def main():
     model = Classifier(nnx.Rngs(params=fedjob.get_seed() % 2**32, dropout=0))  # train() seeds the dropout
     fedjob.init(get_weights(model))  # join the job, and offer the initial model
     meta = {"num_examples": len(y), "num_evaluated": len(y_test)}  # weights of the update and the metrics
+    has_trained = False
 
     while fedjob.is_running():
         weights = get_weights(model)
         received = fedjob.receive(into=weights)
+        if fedjob.is_submit_model():  # a cross-site evaluation asks for this site's own model
+            if has_trained or received.total_rounds == 0:
+                fedjob.send(fedjob.FLModel(params=get_weights(model)))
+            else:
+                fedjob.skip("this process has not trained")
+            continue
+
         # JAX arrays are immutable, so receive() has replaced them only in the dicts.
         nnx.update(model, weights["params"], weights["batch_stats"])
         metrics = evaluate(model, x_test, y_test)  # of the global model, before local training
@@ -84,6 +92,7 @@ def main():
         seed = zlib.crc32(f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}".encode())
         fedjob.log("train_loss", train(model, x, y, seed), step=received.current_round)
         fedjob.send(fedjob.FLModel(params=get_weights(model), metrics=metrics, meta=meta))
+        has_trained = True
 
 
 if __name__ == "__main__":

@@ -57,9 +57,17 @@ def main():
     weights = get_weights(model)
     fedjob.init(weights)  # join the job, and offer the initial model
     meta = {"num_examples": len(y), "num_evaluated": len(y_test)}  # weights of the update and the metrics
+    has_trained = False
 
     while fedjob.is_running():
         received = fedjob.receive(into=weights)
+        if fedjob.is_submit_model():  # a cross-site evaluation asks for this site's own model
+            if has_trained or received.total_rounds == 0:
+                fedjob.send(fedjob.FLModel(params=weights))
+            else:
+                fedjob.skip("this process has not trained")
+            continue
+
         metrics = model.evaluate(x_test, y_test, batch_size=256, verbose=0, return_dict=True)  # of the global model
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_evaluated": len(y_test)}))
@@ -70,6 +78,7 @@ def main():
         history = model.fit(x, y, batch_size=32, epochs=EPOCHS, verbose=0).history
         fedjob.log("train_loss", history["loss"][-1], step=received.current_round)
         fedjob.send(fedjob.FLModel(params=weights, metrics=metrics, meta=meta))
+        has_trained = True
 
 
 if __name__ == "__main__":

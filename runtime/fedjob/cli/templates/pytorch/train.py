@@ -52,9 +52,17 @@ def main():
     model = new_model().to(DEVICE)
     fedjob.init(model.state_dict())  # join the job, and offer the initial model
     meta = {"num_examples": len(train_set), "num_evaluated": len(test_set)}  # weights of the update and the metrics
+    has_trained = False
 
     while fedjob.is_running():
         received = fedjob.receive(into=model)
+        if fedjob.is_submit_model():  # a cross-site evaluation asks for this site's own model
+            if has_trained or received.total_rounds == 0:
+                fedjob.send(fedjob.FLModel(params=model.state_dict()))
+            else:
+                fedjob.skip("this process has not trained")
+            continue
+
         metrics = evaluate(model, test_set)  # of the global model, before local training
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics=metrics, meta={"num_evaluated": len(test_set)}))
@@ -67,6 +75,7 @@ def main():
         received.correction.attach(model, optimizer)  # for FedProx, SCAFFOLD and the like; else it does nothing
         fedjob.log("train_loss", train(model, optimizer, train_set), step=received.current_round)
         fedjob.send(fedjob.FLModel(params=model.state_dict(), metrics=metrics, meta=meta))
+        has_trained = True
 
 
 if __name__ == "__main__":

@@ -31,11 +31,20 @@ def main():
     (x, y), (x_test, y_test) = data.load()
     x = x.astype(np.float64)  # as the coefficients
     outputs = len(data.CLASSES) if len(data.CLASSES) > 2 else 1
-    fedjob.init({"coef": np.zeros((outputs, x.shape[1])), "intercept": np.zeros(outputs)})
+    params = {"coef": np.zeros((outputs, x.shape[1])), "intercept": np.zeros(outputs)}
+    fedjob.init(params)
     meta = {"num_examples": len(y), "num_evaluated": len(y_test)}  # weights of the update and the metrics
+    has_trained = False
 
     while fedjob.is_running():
         received = fedjob.receive()
+        if fedjob.is_submit_model():  # a cross-site evaluation asks for this site's own model
+            if has_trained or received.total_rounds == 0:
+                fedjob.send(fedjob.FLModel(params=params))
+            else:
+                fedjob.skip("this process has not trained")
+            continue
+
         # A seed for each site and round, so that a restarted script sends the same update.
         seed = zlib.crc32(f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}".encode())
         model = new_model(received.params, seed)
@@ -49,6 +58,7 @@ def main():
         fedjob.log("train_loss", evaluate(model, x, y)["loss"], step=received.current_round)
         params = {"coef": model.coef_, "intercept": model.intercept_}
         fedjob.send(fedjob.FLModel(params=params, metrics=metrics, meta=meta))
+        has_trained = True
         del received  # frees this model before the next one arrives
 
 
