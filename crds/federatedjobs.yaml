@@ -1969,6 +1969,7 @@ spec:
                       type: string
                       enum:
                       - ModelNotLoaded
+                      - ModelUnchanged
                       - TensorsNotExchanged
                       - SitesDiffer
                       - ProbesSkipped

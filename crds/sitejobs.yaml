@@ -1217,6 +1217,7 @@ spec:
                       type: string
                       enum:
                       - ModelNotLoaded
+                      - ModelUnchanged
                       - TensorsNotExchanged
                       - SitesDiffer
                       - ProbesSkipped

@@ -31,7 +31,11 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     # Training
     "ModelNotLoaded": DefectKind(
         "A script trains or scores other weights than the global model.",
-        "Call fedjob.receive(into=model) for every task, and load no other weights afterwards.",
+        "Call fedjob.receive(into=model) for every task, and let no checkpoint, callback or optimizer replace it.",
+    ),
+    "ModelUnchanged": DefectKind(
+        "No update of any site has changed the model.",
+        "Send the model that the script trains, check its optimizer and learning rate, and start a new job.",
     ),
     # Model exchange
     "TensorsNotExchanged": DefectKind(
