@@ -1971,6 +1971,9 @@ spec:
                       - ModelNotLoaded
                       - ModelUnchanged
                       - TensorsNotExchanged
+                      - InputsDiffer
+                      - NegativeVariance
+                      - BuffersClipped
                       - SitesDiffer
                       - ProbesSkipped
                     site:

@@ -1219,6 +1219,9 @@ spec:
                       - ModelNotLoaded
                       - ModelUnchanged
                       - TensorsNotExchanged
+                      - InputsDiffer
+                      - NegativeVariance
+                      - BuffersClipped
                       - SitesDiffer
                       - ProbesSkipped
                     site:

@@ -257,6 +257,7 @@ def read_table(
         table = fedjob.read_table("patients.xlsx", schema="schema.json")
     """
     from .client import site_config
+    from .client.inputs import data_frames
     from .tabular import table_files
 
     layout = {"sheet": sheet, "header_line": header_line, "skip_lines": skip_lines, "all_rows": all_rows}
@@ -264,10 +265,13 @@ def read_table(
     dialect = {"separator": separator, "encoding": encoding, "max_bytes": max_bytes}
     options = table_files.check_arguments(columns, text, schema, layout | cells | dialect)
     try:
-        return table_files.read_table(path, columns, text, schema, options)
+        table = table_files.read_table(path, columns, text, schema, options)
     except ValueError as e:
         site = f"site {job.site}: " if (job := site_config()) else ""
         raise ValueError(f"{site}{e}") from None
+    if (job := site_config()) and job.traits.starts_from_model:
+        data_frames.watch(table)
+    return table
 
 
 def patch(

@@ -17,6 +17,8 @@ INSPECTORS = {
     "runtime/fedjob/client/weights/module_buffers.py": "the heap, for the buffers of modules",
     "runtime/fedjob/client/weights/optimizer_watch.py": "the heap, for the names of parameters",
     "runtime/fedjob/client/weights/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
+    "runtime/fedjob/client/inputs/data_frames.py": "the stack, to tell the script's calls from those within pandas",
+    "runtime/fedjob/client/inputs/finder.py": "the heap, for the tokenizer of a script's own loop",
     "runtime/fedjob/local/pool/import_log.py": "the stack, for the import that sets a variable",
     "runtime/fedjob/local/pool/reseed.py": "the heap, for the random generators that a fork inherits",
     "runtime/fedjob/local/pool/script.py": "the heap, for open files, and a traceback, to hide its own frames",

@@ -38,9 +38,6 @@ def test_every_public_name_is_in_the_section_of_its_module():
 def test_the_list_of_warnings_is_that_of_the_source():
     listed = {reason for section in job_warnings.SECTIONS.values() for reason in section}
     indirect = {
-        "BuffersClipped",
-        "IntegersClipped",
-        "WeightsClipped",
         "ParticipantsChanged",
         "ScriptWarning",
         "ScriptCutOff",

@@ -32,7 +32,6 @@ def test_a_file_with_other_names_fails_the_job_with_file_and_tensor(
     file = write_values(tmp_path / "ddp.safetensors", {"module.w": np.ones(4, np.float32)})
     job = new_job(SCRIPT, "a", workflow={"rounds": 1}, model={"initial": {"path": str(file.path)}})
     job.run(code=1)
-    assert "the global model has none of the script's tensors" in job.output
     assert "first missing: 'module.w'" in job.output.splitlines()[-1]
     assert "the tensors of ddp.safetensors (spec.model.initial)" in job.output.splitlines()[-1]
 

@@ -193,10 +193,8 @@ def with_offset(model):
 
 @pytest.mark.parametrize("kind", TRAINERS[:2])
 def test_a_trained_tensor_outside_the_state_dict_is_named(kind):
-    [(reason, message)] = warnings_of(federate(kind, with_offset))
-    assert reason == "TensorsNotExchanged"
-    assert "SGD trains tensors that are not in the model's state dict" in message
-    assert "offset" in message
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*SGD trains .* state dict: offset"):
+        federate(kind, with_offset)
 
 
 @pytest.mark.nightly
@@ -209,8 +207,8 @@ def test_a_group_that_training_adds_is_named():
                 scheduler.base_lrs.append(0.05)
                 scheduler.lr_lambdas.append(scheduler.lr_lambdas[0])
 
-    job = federate("lightning", lambda model: plain(model.parameters()), Adding)
-    assert ["offset" in message for reason, message in warnings_of(job) if reason == "TensorsNotExchanged"] == [True]
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*offset"):
+        federate("lightning", lambda model: plain(model.parameters()), Adding)
 
 
 def test_tensors_that_the_job_keeps_local_get_no_warning():

@@ -91,14 +91,14 @@ def train(new_job, tmp_path, monkeypatch):
     """Run a job, by default at one site."""
     monkeypatch.chdir(tmp_path)
 
-    def run(setup, loop=TRAINER, base=(), model=(), sites="a", **spec):
+    def run(setup, loop=TRAINER, base=(), model=(), sites="a", code=0, **spec):
         if not Path("base").exists():
             save_base("base")
         named = {} if base is None else {"base": {"path": str(tmp_path / "base"), **dict(base)}}
         trainer = {"command": ["python", "train.py", str(tmp_path)]}
         spec = {"workflow": {"rounds": 1}, "failurePolicy": {"siteRestarts": 0}, "trainer": trainer, **spec}
         started = new_job(HEAD + setup + loop, list(sites), model=named | dict(model), **spec).start()
-        assert started.wait(200) == 0, started.story()
+        assert started.wait(200) == code, started.story()
         return started
 
     return run
@@ -289,7 +289,9 @@ def test_the_best_model_of_a_resumed_own_loop_reaches_the_registries(train, tmp_
 
 
 @nightly
-def test_sites_that_add_other_tokens_are_warned_under_secure_aggregation(train):
-    setup = "fedjob.init(); tokenizer.add_tokens([fedjob.get_site_name()]); grow(); adapt()"
-    run = train(setup, sites="abc", workflow={"rounds": 2}, privacy={"secureAggregation": "Masks"})
-    assert "TokenizersDiffer" in [warning["reason"] for warning in run.status["warnings"]]
+@pytest.mark.parametrize("loop", [TRAINER, LOOP], ids=["trainer", "own loop"])
+def test_sites_that_add_other_tokens_fail_in_the_first_round_under_secure_aggregation(train, loop):
+    setup = "tokenizer.add_tokens([fedjob.get_site_name()]); torch.manual_seed(0); grow(); adapt()"
+    run = train(setup, loop, sites="abc", code=1, workflow={"rounds": 2}, privacy={"secureAggregation": "Masks"})
+    assert "InputsDiffer: the tokenizers of" in run.job.output
+    assert not run.history

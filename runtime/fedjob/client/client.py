@@ -96,7 +96,7 @@ class Client:
         from .weights.module_watch import ModuleWatch
 
         model = gather_placeholders(model, "init(model)")
-        self._module_watch = ModuleWatch(self.config, self.warn)
+        self._module_watch = ModuleWatch(self.config, self.warn, self.report_defect)
         self._warnings = SiteWarnings(self.config, self._tell if self.ranks.rank == 0 else None)
         self._session = Session(self.config, InitialOffer(model), TaskScores(self.ranks.rank, self.warn))
         if vendor := gpu_vendor():

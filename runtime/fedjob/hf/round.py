@@ -245,8 +245,7 @@ class Round:
         """Name what keeps this round's training, or the next global model, from taking effect."""
         trainer, client = self._trainer, self._client
         self._swaps.check()
-        for message in self._unsent.describe(trainer, self._backend.optimizers, client.module_watch.chosen):
-            client.warn("TensorsNotExchanged", message)
+        self._unsent.report(trainer, self._backend.optimizers, client.module_watch)
         for message in self._optimization.find_risks():
             client.warn("WeightsReplaced", message)
 

@@ -12,6 +12,7 @@ from ..api.result import Absence
 from ..base.text.sanitize import one_line
 from . import MetaKey, ParamsType
 from .held import Held, read_held
+from .inputs import read_inputs
 from .score_counts import unpacked
 
 Cutback = tuple[str, float, tuple[str, ...]]
@@ -30,6 +31,7 @@ class Header:
     the server relayed them, for the files that the site has got from others since its last result.
     description: of a site's module, or in a task of the job's model; see `description.Description.packed`.
     clipped: by the site's own account. scores: of a pooled evaluation; see `score_counts`.
+    inputs: of the site's model; see `inputs.Inputs.to_dict`.
     """
 
     num_examples: float = 1.0
@@ -44,6 +46,7 @@ class Header:
     clipped: Sequence[Cutback] = ()
     description: str = ""
     scores: str = ""
+    inputs: Mapping[str, Any] = field(default_factory=dict)
 
     def described(self, description: str) -> Header:
         """Return the header with a description, unless its meta leaves no room for it."""
@@ -52,7 +55,7 @@ class Header:
 
     def to_dict(self) -> dict[str, Any]:
         """Return its fields for JSON. Optional ones are left out unless they are used."""
-        optional = ("held", "received", "description", "clipped", "scores")
+        optional = ("held", "received", "description", "clipped", "scores", "inputs")
         return {name: value for name, value in vars(self).items() if value or name not in optional}
 
     def to_json(self) -> str:
@@ -87,8 +90,10 @@ def read_header(text: str) -> Header | Absence:
             description=str(data.get("description", "")),
             clipped=tuple(_cutback(*each) for each in data.get("clipped", [])[: len(_CLIPPED_PARTS)]),
             scores=str(data.get("scores", "")),
+            inputs=dict(data.get("inputs", {})),
         )
         unpacked(header.scores)
+        read_inputs(header.inputs)
         if len(header.to_json().encode()) > limits.ANSWER_TEXT.value:  # raises for lone surrogates: they cannot be sent
             return Absence("Malformed", f"metrics and meta exceed {limits.ANSWER_TEXT.value} bytes")
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:

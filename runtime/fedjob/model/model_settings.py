@@ -73,17 +73,6 @@ class ModelSettings:
         """Return it as JSON."""
         return json.dumps(asdict(self), separators=(",", ":")).encode()
 
-    def list_added_tokens(self) -> dict[str, int]:
-        """Return the IDs of the tokens that the script has added."""
-        found = {}
-        for part in (self.tokenizer or {}).get(VOCABULARY_FILE, {}).values():
-            tokens = part.get("added_tokens") if isinstance(part, dict) else None
-            for token in tokens if isinstance(tokens, list) else ():
-                match token:
-                    case {"content": str(content), "id": int(number)}:
-                        found[content] = number
-        return found
-
     def without_tokenizer(self) -> ModelSettings:
         """Return it with only the fact that the tokenizer has changed."""
         return replace(self, tokenizer=None, missing=(*self.missing, TOKENIZER)) if self.tokenizer else self

@@ -30,6 +30,7 @@ from ..client.weights.module_watch import ModuleWatch
 from ..errors import FedJobError, ReceiveTimeout
 from ..model import PARTS, FLModel, MetaKey
 from ..model.header import Header, read_header
+from ..model.inputs import Inputs, read_inputs
 from ..model.receipt import Receipt
 from ..model.script_dtypes import DTYPES
 from ..model.task_kinds import ADDED, DESCRIBE
@@ -80,6 +81,7 @@ class ResidentClient(Client):
         if not isinstance(header, Header):
             return self.skip(header.message)
         self._described.description = header.description
+        self._rank.inputs = read_inputs(header.inputs)
         self.scores.packed = header.scores
         added = read_values(answer.paths[ADDED]) if ADDED in answer.paths else None
         return self.send(_build_model(header, answer), header.whole, added)
@@ -94,7 +96,7 @@ class ResidentClient(Client):
         session = self._session
         stack = assemble_layers(self.config, uplink, self.warn, lambda: None)
         session.observers += assemble_exchange_observers(self.config, stack)
-        self._described = _ScriptsModule(self.config, self.warn)
+        self._described = _ScriptsModule(self.config, self.warn, self.report_defect)
         self._rank = _ResidentRank(
             self.config, stack, session.observers, session.offer, session.forms, self._described, session.scores
         )
@@ -142,6 +144,7 @@ class _ResidentRank(FirstRank):
     """Downloads each task into a folder instead of memory, and waits for the script's answer there."""
 
     runner: Runner
+    inputs = Inputs()  # of the script's latest answer
     _folder: TaskFolder | None = None
 
     @override
@@ -152,6 +155,10 @@ class _ResidentRank(FirstRank):
     @override
     def send(self, result: Result) -> tuple[Receipt, Result]:
         return super().send(replace(result, has_steps_in_meta=True))
+
+    @override
+    def _find_inputs(self, result: Result) -> Inputs:
+        return self.inputs
 
     @override
     def _encode_offer(self, task: wire.Task) -> Announcement:

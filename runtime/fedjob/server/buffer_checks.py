@@ -7,11 +7,12 @@ from collections.abc import Iterator
 import numpy as np
 
 from ..api import JobSpec
+from ..api.defects import Defect
 from ..api.v1alpha1.workflows.shared import BufferOptions
-from ..base.text.formatting import round_text
 from ..errors import JobFailed
 from ..model import ParamsType
-from ..telemetry.records import RoundRecord
+from ..model.description import listed
+from ..telemetry.records import Clipped, RoundRecord
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS
@@ -22,16 +23,11 @@ from ..workflows.peers import Message
 from .rounds.coordinator import Coordinator
 
 _FIELD = "spec.model.exchange.buffers"
-_LITTLE = 0.5  # a clip that keeps less has cut most of a change
 _ROUNDING = 2.0**-7  # of a weight and its difference in bfloat16
-_CLIP_FIXES = {
-    "Weights": "raise clip in spec.model.exchange.filters, unless training is meant to be this slow",
-    "Buffers": "they lag behind the data; set or raise bufferClip beside clip in spec.model.exchange.filters",
-    "Integers": "they stay as they were; set or raise bufferClip beside clip in spec.model.exchange.filters",
-}
+_LEAST_REACH = 0.5  # of the first change to the buffers, which all rounds together must be able to make
 
 
-def marked(model: Tree, spec: JobSpec, job: Coordinator) -> Tree:
+def marked(model: Tree, spec: JobSpec) -> Tree:
     """Return the initial model with the job's buffers. Raises JobFailed for a pattern that matches nothing."""
     patterns, options = spec.model.exchange.buffers or (), getattr(spec.workflow, "options", None)
     if why := model_buffers.unmatched(model.layout, _FIELD, patterns):
@@ -39,21 +35,27 @@ def marked(model: Tree, spec: JobSpec, job: Coordinator) -> Tree:
     if isinstance(options, BufferOptions) and options.buffers != BufferOptions().buffers:
         patterns += options.buffers
         if why := model_buffers.unmatched(model.layout, "spec.workflow.options.buffers", options.buffers):
-            job.warn("PatternUnmatched", why)
+            raise JobFailed("NoTensorIncluded", why)
     return model_buffers.marked(model, patterns)
 
 
-def check_round(job: Coordinator, model: Tree | None, record: RoundRecord) -> None:
-    """Warn of clips. Raises JobFailed if the model has lost a variance that all sites had."""
-    _warn_of_clips(job, record)
+def check_round(job: Coordinator, spec: JobSpec, model: Tree | None, record: RoundRecord) -> None:
+    """Raise JobFailed if a clip keeps the buffers from following the data, or if a variance has become invalid."""
+    job.require_accepted(*_find_clipped_buffers(spec, record))
+    if model is not None:
+        job.require_accepted(*_find_clipped_integers(model, record))
+        _check_variances(job, model)
+
+
+def _check_variances(job: Coordinator, model: Tree) -> None:
     updates = job.tasks.results_of(lambda kind: kind.trains)
-    if model is None or not (updates := [update for update in updates if "params" in update.parts]):
+    if not (updates := [update for update in updates if "params" in update.parts]):
         return
     buffers, variances = model_buffers.floats(model.layout), model_buffers.variances(model.layout)
     for spec in model.layout.specs:
         if spec.name in variances:
             _check_variance(job, model, spec, updates)
-        elif spec.name not in buffers and model_buffers.may_be_variance(spec):
+        elif spec.name not in buffers and model_buffers.may_be_variance(model.layout, spec):
             _check_suspect(job, model, spec, updates)
 
 
@@ -71,21 +73,21 @@ def _check_variance(job: Coordinator, model: Tree, spec: TensorSpec, updates: li
             raise JobFailed(
                 "OutOfRange", f"{what}, though all sites sent positive ones; average buffers, without a step"
             )
-        if (made < 0).any():
-            what = f"{spec.name!r} is negative in the global model, because a script or the initial model made it so"
-            _once(job, "NegativeVariance", f"{what}; add no noise to buffers")
+        if (made < 0).any() and model_buffers.is_running_variance(model.layout, spec):
+            what = f"{spec.name!r} is negative in the global model, because of noise, a script or the initial model"
+            job.require_accepted(Defect("NegativeVariance", what, names=(spec.name,)))
 
 
 def _check_suspect(job: Coordinator, model: Tree, spec: TensorSpec, updates: list[Message]) -> None:
-    """Warn if a step or rounding has taken a vector to zero or below that is positive at all sites."""
+    """Raise JobFailed if a step or rounding has made an unlisted variance negative that is positive at all sites."""
     at, base = (0, spec.count), updates[0].base
-    lost = _read(model, spec, at) <= 0
+    lost = _read(model, spec, at) < 0
     if not lost.any() or base is None or not ((before := _read(base, spec, at)) > 0).all():
         return
     rounds = job.limits.params_type == ParamsType.DIFF and job.limits.wire_dtype in ("BF16", "F16")
     if all((sent > (-_ROUNDING * before if rounds else 0)).all() for _, sent in _sent(updates, spec, at)):
-        what = f"tensor {spec.name!r} was positive, and rounding or the server's step has made it zero or negative"
-        _once(job, "UnknownBuffers", f"{what}; if it is a variance, name it and its mean in {_FIELD}")
+        what = f"tensor {spec.name!r} was positive, and rounding or the server's step has made it negative"
+        job.require_accepted(Defect("NegativeVariance", what, names=(spec.name,)))
 
 
 def _sent(updates: list[Message], spec: TensorSpec, at: tuple[int, int]) -> Iterator[tuple[Message, Block]]:
@@ -104,23 +106,29 @@ def _read(tree: Tree, spec: TensorSpec, at: tuple[int, int]) -> Block:
     return widened(tree.read(own, *at)).astype(np.float64)
 
 
-def _warn_of_clips(job: Coordinator, record: RoundRecord) -> None:
-    for part, fix in _CLIP_FIXES.items():
-        cuts = {
-            site: each
-            for site, told in record.sites.items()
-            for each in told.clipped
-            if each.part == part and each.factor < _LITTLE
-        }
-        if cuts:
-            site = min(cuts, key=lambda site: cuts[site].factor)
-            others = f" (and less than half at {len(cuts) - 1} more)" if len(cuts) > 1 else ""
-            what = f"the clip kept {100 * cuts[site].factor:.2g}% of the change to the {part.lower()} at {site}{others}"
-            largest = ", ".join(cuts[site].tensors)
-            _once(job, f"{part}Clipped", f"{round_text(record.round)}: {what}, mostly {largest}; {fix}")
+def _find_clipped_buffers(spec: JobSpec, record: RoundRecord) -> Iterator[Defect]:
+    """Yield a defect if, at every site, the clip for the weights keeps the buffers from ever reaching their values.
+
+    Only the first round tells: later, unlike sites keep pulling in different directions.
+    """
+    has_own_limit = all(each.buffer_clip is not None for each in spec.model.exchange.filters)
+    if record.round > 0 or has_own_limit:
+        return
+    cuts = list(_list_cuts(record, "Buffers").values())
+    least = max(cuts, key=lambda cut: cut.factor, default=None)
+    if least is not None and least.factor * spec.workflow.rounds < _LEAST_REACH:
+        kept = f"the clip keeps at most {100 * least.factor:.2g}% of a site's change to the buffers"
+        yield Defect("BuffersClipped", f"{kept}, mostly {listed(least.tensors)}, so they cannot catch up in this job")
 
 
-def _once(job: Coordinator, reason: str, message: str) -> None:
-    """Warn unless the job has this warning already, with other figures."""
-    if all(each.reason != reason for each in job.warnings.shown()[0]):
-        job.warn(reason, message)
+def _find_clipped_integers(model: Tree, record: RoundRecord) -> Iterator[Defect]:
+    """Yield a defect for each site whose clip has discarded the change to integer tensors, other than counters."""
+    tables = model_buffers.integer_tables(model.layout)
+    for site, cut in _list_cuts(record, "Integers").items():
+        if names := tuple(name for name in cut.tensors if name in tables):
+            what = f"the clip at {site} discards the change to {listed(names)}, as integers cannot be scaled"
+            yield Defect("BuffersClipped", what, site)
+
+
+def _list_cuts(record: RoundRecord, part: str) -> dict[str, Clipped]:
+    return {site: cut for site, told in record.sites.items() for cut in told.clipped if cut.part == part}

@@ -76,7 +76,7 @@ def choose(config: ServerConfig, coordinator: Coordinator, initial: TensorFile |
         message = f"spec.model.exchange.include[{include.index(pattern)}] {pattern!r} matches no tensor of {whose}"
         raise JobFailed("NoTensorIncluded", message)
     master = master_file.convert_initial(config.job.spec, model, include)
-    master = buffer_checks.marked(master, config.job.spec, coordinator)
+    master = buffer_checks.marked(master, config.job.spec)
     return with_layout(master, master.layout)  # lazy, so that it is read from the first checkpoint once that exists
 
 

@@ -48,7 +48,7 @@ def append_history(run: JobRun, state: State, kind: RoundKind, start: RoundStart
     if not _can_time_sites(run):
         record = replace(record, sites={name: replace(part, activities={}) for name, part in record.sites.items()})
 
-    buffer_checks.check_round(run.coordinator, state.model, record)
+    buffer_checks.check_round(run.coordinator, run.spec, state.model, record)
     _warn_if_scored_sites_changed(run, record)
     run.emit(RoundCompleted(record))
     if record.kind == "Train":

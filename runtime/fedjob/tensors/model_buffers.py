@@ -28,6 +28,8 @@ _STATISTIC = re.compile(
     r"|(^|[/.])(batch_stats|(mean|var)_ema)[/.]"
 )
 _VARIANCE = re.compile(r"(^|[/._])(var|variance)(:\d+|/value|_ema/average)?$")
+_LOGARITHM = re.compile(r"(log|ln|raw)_?var(iance)?$")
+_LEAST_VARIANCES = 8  # in a vector without a name; fewer weights may all be positive by chance
 _NNX_VARIANCE = re.compile(r"(^|.*[/.])var(/value|)")  # a buffer only beside `mean` and `scale`
 
 
@@ -91,10 +93,31 @@ def is_unnamed(name: str) -> bool:
     return name.rpartition("/")[2].isdecimal()
 
 
-def may_be_variance(spec: TensorSpec) -> bool:
-    """Return whether a tensor that is no known buffer could hold variances, going by its name and shape."""
-    small = spec.dtype in FLOATS and 0 < spec.count <= BLOCK_ELEMENTS
-    return small and (_is_listed_vector(spec) or _VARIANCE.search(spec.name) is not None)
+def integer_tables(layout: Layout) -> set[str]:
+    """Return the names of the integer and boolean tensors with several elements, which are therefore no counters."""
+    return {spec.name for spec in layout.specs if spec.dtype not in FLOATS and spec.count > 1}
+
+
+def is_running_variance(layout: Layout, spec: TensorSpec) -> bool:
+    """Return whether one of the `variances` is that of a normalization layer, rather than, say, a logarithm."""
+    if not is_unnamed(spec.name):
+        return _LOGARITHM.search(spec.name) is None
+    return spec.name in _in_torch_list(layout) or _follows_mean(layout, spec)
+
+
+def may_be_variance(layout: Layout, spec: TensorSpec) -> bool:
+    """Return whether a tensor that is no known buffer holds variances if it is positive, by its name or its place."""
+    if spec.dtype not in FLOATS or not 0 < spec.count <= BLOCK_ELEMENTS:
+        return False
+    is_named = _VARIANCE.search(spec.name) is not None and _LOGARITHM.search(spec.name) is None
+    return is_named or _follows_mean(layout, spec)
+
+
+def _follows_mean(layout: Layout, spec: TensorSpec) -> bool:
+    """Return whether a list has a vector of the same length before this one. A bias follows a matrix."""
+    if not _is_listed_vector(spec) or spec.count < _LEAST_VARIANCES:
+        return False
+    return any(after.name == spec.name and _are_alike(before, spec) for before, after in pairwise(layout.specs))
 
 
 def _found(layout: Layout) -> _Found:

@@ -109,9 +109,8 @@ class ModelExchange:
         )
         if trained := [name for name in unfrozen if name in changed]:
             raise ValueError(f"training has unfrozen tensors that the global model lacks: {listed(trained)}; {fix}")
-        if left := [name for name in lacking if name in changed]:
-            what = f"training changes frozen tensors that the global model lacks: {listed(left)}"
-            watch.warn_once("TensorsNotExchanged", f"{what}; {fix}")
+        lost = [name for name in lacking if name in changed and not name.endswith("num_batches_tracked")]
+        watch.report_changed("training changes frozen tensors that this job cannot add to the global model", lost)
         return changed, []
 
     def _submit(self, own: Mapping[str, Any], names: list[str]) -> None:

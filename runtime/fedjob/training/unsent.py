@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any
 
 import torch
 
 from ..client.weights.frozen import checksum, is_dense, tensors
-from ..model.description import listed
+from ..client.weights.module_watch import ModuleWatch
 from .held_tensors import find_mirrors
 from .optimizer_copy import parameters_of, unwrapped
 
@@ -20,11 +20,8 @@ class UnsentTensors:
         self._module = module
         self._before = {each: checksum(each) for optimizer in optimizers for each in self._outside(optimizer)}
 
-    def describe(self, trainer: Any, optimizers: Iterable[Any], chosen: Callable[[str], bool]) -> Iterator[str]:
-        """Yield a warning for each optimizer that has changed such tensors.
-
-        chosen: whether the job's `exchange.include` matches a name.
-        """
+    def report(self, trainer: Any, optimizers: Iterable[Any], watch: ModuleWatch) -> None:
+        """Report the tensors that an optimizer has changed, unless the job excludes them."""
         for optimizer in optimizers:
             changed = [each for each in self._outside(optimizer) if self._before.get(each) != checksum(each)]
             if not changed:
@@ -38,12 +35,9 @@ class UnsentTensors:
                 for at, each in enumerate(changed)
                 if (at,) not in masters
             ]
-            if unsent := list(filter(chosen, names)):
-                yield (
-                    f"the optimizer {type(unwrapped(optimizer)).__name__} trains tensors that are not in the model's "
-                    f"state dict, so they are neither averaged nor saved: {listed(unsent)}; make them parameters of "
-                    "the model or of one of its layers before fedjob.patch"
-                )
+            kind = type(unwrapped(optimizer)).__name__
+            what = f"the optimizer {kind} trains tensors that are not in the model's state dict"
+            watch.report_changed(what, list(filter(watch.chosen, names)))
 
     def _outside(self, optimizer: Any) -> list[torch.Tensor]:
         own = {*self._module.parameters()}

@@ -56,8 +56,6 @@ def server(peers: ServerPeers, s: State, w: CenteredClipping) -> Iterator[State]
         products = gram(d)
         b = _weights(products, w.options)
         peers.describe(robust.details(updates, products, b))
-        apart = robust.distances(products, np.append(np.zeros(len(updates)), 1.0))[:-1]
-        robust.warn_of_radius(peers, apart.tolist(), w.options.radius * w.options.iterations)
         v = with_buffers(with_frozen(weighted_sum(d, b), nothing, updates), nothing, w.options.buffers)
         s = State(t + 1, robust.next_model(s.model, v, robust.median(updates, s.model), w.options.buffers), v)
         yield s

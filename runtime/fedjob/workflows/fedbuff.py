@@ -24,7 +24,7 @@ from .lazy import combine
 from .peers import Buffering, ServerPeers, Train
 from .sampling import rank
 from .steps import moved, with_buffers
-from .user_peers import warn_of_optimizer_params
+from .user_peers import log_unused_optimizer_params
 
 TASK_KINDS = table(TRAIN, EVALUATE)
 
@@ -49,8 +49,8 @@ def server(peers: ServerPeers, s: State, w: FedBuff) -> Iterator[State]:
     rule = Buffering(k, w.clients_per_round or len(peers.clients), o.max_staleness)
     for t in range(s.round, w.rounds):
         buffer = peers.fill_buffer(rank(peers.clients, w.seed, t), Train(round=t, params=s.model), s.in_flight, rule)
-        if any("optimizer_params" in u.parts for u in buffer.updates):
-            warn_of_optimizer_params(peers, "FedBuff")
+        if t == 0 and any("optimizer_params" in u.parts for u in buffer.updates):
+            log_unused_optimizer_params("FedBuff")
         staleness = {u.sender: t - u.round for u in buffer.updates}  # τ_k
         rates = {site: o.learning_rate / (1 + tau) ** o.staleness_exponent for site, tau in staleness.items()}
         excess = [

@@ -29,7 +29,6 @@ def server(peers: ServerPeers, s: State, w: NormClipping) -> Iterator[State]:
         norms = drift(updates)
         b = {site: radius / max(radius, norm) / len(updates) for site, norm in norms.items()}
         peers.describe(Details(weights=b, drift=norms))
-        robust.warn_of_radius(peers, list(norms.values()), radius)
         step = weighted_sum(differences(updates), b.values())
         s = State(t + 1, robust.next_model(s.model, step, robust.median(updates, s.model)))
         yield s

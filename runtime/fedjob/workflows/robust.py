@@ -18,7 +18,7 @@ from ..tensors.dtypes import FLOATS
 from ..tensors.safetensors import TensorSpec
 from ..tensors.tree import Block, LazyTree, Tree
 from .aggregation import mean, stacks, uniform
-from .peers import Message, ServerPeers
+from .peers import Message
 from .steps import moved, with_buffers
 
 
@@ -56,13 +56,6 @@ def median(updates: Sequence[Message], tie: Tree | None = None) -> Tree:
 def next_model(model: Tree, step: Tree, buffers: Tree, patterns: Sequence[str] = ()) -> Tree:
     """Return model + step, with the buffers of another tree. patterns: see `with_buffers`."""
     return with_buffers(moved(model, 1.0, step), buffers, patterns)
-
-
-def warn_of_radius(peers: ServerPeers, norms: Sequence[float], radius: float) -> None:
-    """Warn if the radius cuts most of the updates by more than half: then it slows honest sites."""
-    if 2 * sum(norm > 2 * radius for norm in norms) > len(norms):
-        what = f"spec.workflow.options.radius {radius:g} cuts more than half of most updates"
-        peers.warn("RadiusTooSmall", f"{what}; raise it to the drift of honest sites, which the report shows")
 
 
 def details(updates: Sequence[Message], products: Block, b: Block) -> Details:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -14,14 +15,12 @@ from .peers import Answers, Buffer, Buffering, Message, ServerPeers
 from .state_codec import as_lazy
 
 _OPTIMIZER = "optimizer_params"
+log = logging.getLogger(__name__)
 
 
-def warn_of_optimizer_params(peers: ServerPeers, workflow: str) -> None:
-    """Warn that sites send optimizer_params in vain."""
-    peers.warn(
-        "OptimizerParamsUnused",
-        f"{workflow} does not use the {_OPTIMIZER} that sites send; omit them, or send them as keep",
-    )
+def log_unused_optimizer_params(workflow: str) -> None:
+    """Log that sites send optimizer_params in vain. That costs traffic, but cannot change the result."""
+    log.warning("%s does not use the %s that sites send; omit them, or send them as keep", workflow, _OPTIMIZER)
 
 
 class UserPeers:
@@ -46,9 +45,10 @@ class UserPeers:
         self._model, self.layouts = model, []
 
     def report_unused(self, file: str) -> None:
-        """Warn if sites have sent optimizer_params, and none were read."""
+        """Log if sites have sent optimizer_params, and none were read."""
         if self._optimizer_received and not self._optimizer_used:
-            warn_of_optimizer_params(self._peers, file)
+            log_unused_optimizer_params(file)
+            self._optimizer_used = True  # once is enough
 
     def ask(self, to: str, task: Message) -> Message:
         """See `Peers.ask`."""

@@ -1,6 +1,7 @@
 """Warnings of training that does not reach the global model, and correct scripts that get none."""
 
 import copy
+from contextlib import nullcontext
 
 import numpy as np
 import pytest
@@ -144,9 +145,8 @@ def copies(module):
 
 @pytest.mark.parametrize("uses_into", [True, False])
 def test_a_parameter_that_the_models_optimizer_trains_beside_it_is_named(uses_into):
-    [warning] = with_head(body_alone, uses_into=uses_into)
-    assert warning.reason == "TensorsNotExchanged"
-    assert "Linear.weight, Linear.bias" in warning.message
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*Linear\.weight, Linear\.bias"):
+        with_head(body_alone, uses_into=uses_into)
 
 
 CORRECT = {
@@ -177,8 +177,8 @@ def test_a_layer_of_the_module_that_is_not_sent_is_named_unless_it_is_kept(keeps
                 parameter.data += 1
             fedjob.send(FLModel(params={"weight": model.weight}, keep=[model.bias.clone()] if keeps else None))
 
-    result = testing.run(FedAvg(rounds=1), {"weight": torch.zeros(2, 2)}, {"a": testing.Script(script)})
-    assert warned(result) == ([] if keeps else [("TensorsNotExchanged", "a")])
+    with nullcontext() if keeps else pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*: bias"):
+        assert not testing.run(FedAvg(rounds=1), {"weight": torch.zeros(2, 2)}, {"a": testing.Script(script)}).warnings
 
 
 def receiving(target):

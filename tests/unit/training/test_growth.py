@@ -7,7 +7,7 @@ import torch
 
 import fedjob
 from fedjob import testing
-from fedjob.api import Exchange, FedAvg, Privacy
+from fedjob.api import Acceptance, Exchange, FedAvg, Privacy
 from fedjob.api.v1alpha1.workflows.fedavgm import FedAvgM
 from fedjob.training.exchange import ModelExchange
 
@@ -72,9 +72,11 @@ def test_no_kill_of_the_server_loses_an_unfrozen_layer():
 
 @pytest.mark.security
 def test_no_single_site_adds_a_tensor():
-    result = testing.run(FedAvg(rounds=2), None, {"a": trainer(), "b": trainer(unfreezes=9)})
+    sites = {"a": trainer(), "b": trainer(unfreezes=9)}
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .* at a, .*: 0\.weight"):
+        testing.run(FedAvg(rounds=2), None, sites)
+    result = testing.run(FedAvg(rounds=2), None, sites, accept=[Acceptance(reason="TensorsNotExchanged")])
     assert "0.weight" not in result.params
-    assert [each.reason for each in result.warnings] == ["TensorsNotExchanged"]
 
 
 @pytest.mark.security
@@ -104,8 +106,9 @@ def test_a_site_with_other_frozen_tensors_fails_before_it_trains():
 
 
 def test_the_update_of_an_own_loop_with_other_frozen_tensors_is_refused():
+    sites = {"a": own_loop(), "b": own_loop(5)}
     with pytest.raises(fedjob.JobFailed, match=r"OtherModel.*0\.weight"):
-        testing.run(FedAvg(rounds=1), HEAD, {"a": own_loop(), "b": own_loop(5)})
+        testing.run(FedAvg(rounds=1), HEAD, sites, accept=[Acceptance(reason="TensorsNotExchanged")])
 
 
 @pytest.mark.security
@@ -117,5 +120,5 @@ def test_excluded_tensors_may_differ_and_change(script, model, pattern):
 
 
 def test_an_own_loop_is_told_what_it_leaves_behind():
-    [warning] = testing.run(FedAvg(rounds=2), HEAD, {"a": own_loop()}).warnings
-    assert "the global model lacks: 0.weight" in warning.message
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*the global model lacks: 0\.weight"):
+        testing.run(FedAvg(rounds=2), HEAD, {"a": own_loop()})

@@ -1,6 +1,8 @@
 """Which optimizers pull the weights back, and how their state moves between devices."""
 # ruff: noqa: D101, D102
 
+from types import SimpleNamespace
+
 import pytest
 import torch
 
@@ -146,7 +148,9 @@ def test_master_weights_in_the_parameter_groups_count_as_sent():
     optimizer = OnMasters(net.parameters())
     unsent = UnsentTensors(net, [optimizer])
     step(net, optimizer)
-    assert list(unsent.describe(net, [optimizer], lambda _: True)) == []
+    lost = []
+    unsent.report(net, [optimizer], SimpleNamespace(chosen=bool, report_changed=lambda _, names: lost.extend(names)))
+    assert lost == []
 
 
 def test_only_tensors_that_were_off_the_host_return_to_the_device():

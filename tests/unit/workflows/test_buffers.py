@@ -8,6 +8,7 @@ from numpy.testing import assert_allclose
 
 import fedjob
 from fedjob import FLModel, JobFailed
+from fedjob.api import Acceptance
 from fedjob.api.v1alpha1.job import Exchange
 from fedjob.api.v1alpha1.workflows.custom import Custom
 from fedjob.testing import Script, run
@@ -133,10 +134,17 @@ def test_a_round_at_rate_zero_changes_nothing(kind, resting):
     assert final(3, resting) == final(2, None)
 
 
-def clipped(start, changed, clip, **exchange):
+LAGGING = [Acceptance(reason="BuffersClipped")]
+
+
+def clipped(start, changed, clip, accept=(), **exchange):
     sites = {"a": site(lambda _: changed)}
     return run(
-        job("FedAvg", 1, sites), start, sites, exchange=Exchange(**{"params": "Diff", **exchange}, filters=[clip])
+        job("FedAvg", 1, sites),
+        start,
+        sites,
+        exchange=Exchange(**{"params": "Diff", **exchange}, filters=[clip]),
+        accept=accept,
     )
 
 
@@ -145,9 +153,10 @@ def test_statistics_do_not_use_up_the_clip_of_the_weights():
         {"w": np.zeros(1), "running_var": np.ones(16)},
         {"w": np.ones(1), "running_var": np.full(16, 800.0)},
     )
-    shared = clipped(start, changed, {"clip": 10})
+    with pytest.raises(JobFailed, match=r"BuffersClipped: .*0\.31% .* mostly running_var"):
+        clipped(start, changed, {"clip": 10})
+    shared = clipped(start, changed, {"clip": 10}, accept=LAGGING)
     assert shared.params["w"] == 1
-    assert "kept 0.31% of the change to the buffers at a, mostly running_var;" in warnings(shared)["BuffersClipped"]
     assert [(each.part, each.factor, each.tensors) for each in shared.history[0].sites["a"].clipped] == [
         ("Weights", 1.0, ()),
         ("Buffers", 0.0031, ("running_var",)),
@@ -165,7 +174,7 @@ def test_no_tensor_takes_an_update_beyond_its_clip(exchange, larger):
     start = {"w": np.zeros(1, "f4"), "running_mean": np.zeros(2, "f4"), "codes": np.zeros(2, "i8")}
     start["num_batches_tracked"] = np.zeros((), "i8")
     changed = {name: np.full_like(start[name], 2_000_000) for name in larger}
-    found = clipped(start, changed, {"clip": 1.005}, **exchange).params
+    found = clipped(start, changed, {"clip": 1.005}, LAGGING, **exchange).params
     assert np.linalg.norm(np.concatenate([np.ravel(each).astype(float) for each in found.values()])) <= 1.005001
 
 
@@ -173,6 +182,20 @@ def test_integers_that_fit_pass_a_clip_but_no_batch_counter():
     start = {"w": np.zeros(1), "bn.num_batches_tracked": np.zeros((), "i8"), "step": np.zeros((), "i8")}
     found = clipped(start, {"bn.num_batches_tracked": np.array(500), "step": np.array(3)}, {"clip": 5}).params
     assert (found["bn.num_batches_tracked"], found["step"]) == (0, 3)
+
+
+def test_a_clip_that_does_its_work_is_no_fault():
+    start = {"w": np.zeros(1), "running_var": np.ones(1)}
+    sites = {"a": site(lambda got: {"w": got.params["w"] + 100, "running_var": np.full(1, 4.0)})}
+    result = run(job("FedAvg", 6, sites), start, sites, exchange=Exchange(params="Diff", filters=[{"clip": 1}]))
+    assert (result.params["running_var"], list(result.warnings)) == (pytest.approx(4), [])
+
+
+def test_a_clip_that_discards_a_table_of_integers_fails_the_job():
+    start = {"w": np.zeros(1), "counts": np.zeros(2, "i8"), "step": np.zeros((), "i8")}
+    assert not clipped(start, {"step": np.array(50)}, {"clip": 1}).warnings
+    with pytest.raises(JobFailed, match=r"BuffersClipped: .*counts"):
+        clipped(start, {"counts": np.full(2, 50)}, {"clip": 1})
 
 
 def test_fednova_does_not_stretch_an_update_beyond_the_clip():
@@ -187,9 +210,8 @@ def shrinking(*names):
 
 def test_a_pattern_that_matches_nothing_is_reported():
     start, sites = {"w": np.zeros(1), "bn.running_var": np.ones(2)}, shrinking("bn.running_var")
-    result = run(job("FedAvgM", 2, sites, buffers=["running_var"]), start, sites)
-    assert_allclose(result.params["bn.running_var"], 0.01)
-    assert "options.buffers[0] 'running_var' matches no exchanged tensor" in warnings(result)["PatternUnmatched"]
+    with pytest.raises(JobFailed, match=r"options.buffers\[0\] 'running_var' matches no exchanged tensor"):
+        run(job("FedAvgM", 2, sites, buffers=["running_var"]), start, sites)
     with pytest.raises(JobFailed, match=r"exchange.buffers\[0\] 'ema' matches no exchanged tensor"):
         run(job("FedAvg", 1, sites), start, sites, exchange=Exchange(buffers=["ema"]))
 
@@ -201,14 +223,14 @@ def test_a_job_names_further_buffers(kind):
     assert_allclose(run(job(kind, 2, sites), start, sites, exchange=exchange).params["spread"], 300.7e-6, rtol=1e-6)
 
 
-@pytest.mark.parametrize(("kind", "exchange"), [("FedAvgM", {}), ("FedAvg", ROUNDED[0])])
-def test_an_unknown_variance_in_a_list_is_reported(kind, exchange):
+def test_momentum_may_make_a_bias_in_a_list_negative_but_no_variance():
     sites = {"a": lambda got: FLModel(params=[got.params[0], got.params[1] / 1000])}
-    result = run(job(kind, 2, sites), [np.ones((2, 2)), np.ones(2)], sites, exchange=Exchange(**exchange))
-    assert "tensor '1' was positive" in warnings(result)["UnknownBuffers"]
+    assert not run(job("FedAvgM", 2, sites), [np.ones((8, 8)), np.ones(8)], sites).warnings
+    with pytest.raises(JobFailed, match="NegativeVariance: tensor '1' was positive"):
+        run(job("FedAvgM", 2, sites), [np.zeros(8), np.ones(8)], sites)
 
 
-def test_a_negative_variance_fails_a_workflow_that_makes_it_and_warns_of_a_site_that_sends_it(tmp_path, monkeypatch):
+def test_a_negative_variance_fails_a_workflow_that_makes_it_and_a_site_that_sends_it(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "far.py").write_text(
         "from fedjob.workflows.aggregation import combine\n\n"
@@ -222,7 +244,14 @@ def test_a_negative_variance_fails_a_workflow_that_makes_it_and_warns_of_a_site_
     with pytest.raises(JobFailed, match=r"has made the variance 'running_var' -0.8"):
         run(custom, start, shrinking("running_var"))
     sites = {"a": site(lambda _: {"running_var": -np.ones(1)})}
-    assert "NegativeVariance" in warnings(run(job("FedAvg", 1, sites), start, sites))
+    with pytest.raises(JobFailed, match="NegativeVariance: 'running_var'"):
+        run(job("FedAvg", 1, sites), start, sites)
+
+
+def test_the_logarithm_of_a_variance_may_be_negative():
+    sites = {"a": site(lambda _: {"w": np.ones(1), "log_var": -np.ones(2)})}
+    start = {"w": np.zeros(1), "log_var": -np.ones(2)}
+    assert not run(job("FedAvg", 1, sites), start, sites, exchange=Exchange(buffers=["log_var"])).warnings
 
 
 @pytest.mark.integration

@@ -40,8 +40,24 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     # Model exchange
     "TensorsNotExchanged": DefectKind(
         "Training changes tensors that are not part of the global model.",
-        "Add them to the model, or exclude them with a ! pattern in spec.model.exchange.include.",
+        "Add them to the initial model and send them, as floating-point tensors; if they are personal or frozen, "
+        "exclude them with a ! pattern in spec.model.exchange.include.",
         subject="tensor",
+    ),
+    "InputsDiffer": DefectKind(
+        "The sites give the same weights different table columns or token IDs.",
+        "Select the same columns by name at every site, fix the categories of one-hot columns in a schema, and use the "
+        "same tokenizer.",
+    ),
+    "NegativeVariance": DefectKind(
+        "A variance of the global model is negative, so the model cannot predict.",
+        "List running statistics in spec.model.exchange.buffers and check the initial model; with noise, replace "
+        "BatchNorm by GroupNorm.",
+        subject="tensor",
+    ),
+    "BuffersClipped": DefectKind(
+        "A clip keeps buffers, such as BatchNorm's statistics, from following the data.",
+        "Set or raise bufferClip in spec.model.exchange.filters.",
     ),
     # Statistics, regression and trees
     "SitesDiffer": DefectKind(

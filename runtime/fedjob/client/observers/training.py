@@ -34,8 +34,6 @@ class TrainingCheck(Observer):
         """Take what the checks of the result need, before the script changes the model."""
         if received.task.key.kind == TRAIN.name and not self._config.traits.trains_freely:
             self._begin_training(received)
-        if not received.is_in_place:
-            self._module_watch.received(received.model)
 
     @override
     def on_receive_into(self, task: wire.Task, module: Any, model: FLModel) -> None:
@@ -59,7 +57,7 @@ class TrainingCheck(Observer):
     def _begin_training(self, received: Received) -> None:
         if received.model.params is None or received.layout is None:
             return
-        self._module_watch.begin_training()
+        self._module_watch.begin_training(frozenset(received.layout.by_name))
         # After its first update, a site may have converged; then only the optimizers' steps are a reason to look.
         is_first_update = not self._has_trained and not received.task.counted
         if self._unchanged is None and (is_first_update or self._module_watch.steps_may_have_missed):

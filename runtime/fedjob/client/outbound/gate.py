@@ -22,6 +22,7 @@ from ...api.v1alpha1.job import SERVER_NAME
 from ...base.failure import Failure
 from ...errors import AuditUnwritable, ConfigError, LocalProtocolError, PeerFailed
 from ...model.description import unpacked
+from ...model.inputs import read_inputs
 from ...transport.objects.chunks import whole_digest
 from ...transport.wire import declines
 from ...transport.wire import wire_pb2 as wire
@@ -83,6 +84,7 @@ class Gate(Layer):
         if why := beyond or refusals.of_content(self._config, purpose, announce, layouts):
             return self._refuse(key, why, result=result)
         header = self._header(announce, purpose, named)
+        header = self._restrict_inputs(header)
         header = self._release_settings(header, key)
         if purpose != Purpose.PEER_MODEL:  # its holder has called `release`
             receiver = _receiver(key) if result else ",".join(announce.rule.sites)
@@ -158,6 +160,19 @@ class Gate(Layer):
                 log.warning("refused updates; the causes stay at the site: %s", texts)
             return withheld.refusals(header)
         return header
+
+    def _restrict_inputs(self, header: str) -> str:
+        """Return a header with as much of the model's inputs as may leave. No mask or noise covers them."""
+        stated = withheld.field(header, "inputs") if '"inputs"' in header else None
+        if not stated:
+            return header
+        config = self._config
+        fields = json.loads(header)
+        if config.only_noised:  # even a digest can depend on the data, as that of one-hot columns does
+            del fields["inputs"]
+        elif config.withhold_words or config.withhold_metrics or config.masking or config.noise:
+            fields["inputs"] = read_inputs(stated).without_names().to_dict()
+        return json.dumps(fields, ensure_ascii=False)
 
     def _release_settings(self, header: str, key: wire.Key) -> str:
         """Record the model's settings in a header, or remove them: like meta, they can hold any text of the script."""

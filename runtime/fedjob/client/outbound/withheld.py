@@ -43,9 +43,9 @@ _UNTRUSTED = frozenset({
 WARNINGS = _UNTRUSTED | frozenset({
     "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
     "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotPrivate",
-    "OptimizerReset", "StateNotRestored", "StateUnwritable", "TensorsNotExchanged", "TensorsNotIncluded",
+    "OptimizerReset", "StateNotRestored", "StateUnwritable",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
-    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask", "TaskNotAnswered", "TokenizersDiffer",
+    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask", "TaskNotAnswered",
     "ReferenceUnchecked",
     "WeightsRounded", "NoRoomForDeltas",
 })  # fmt: skip

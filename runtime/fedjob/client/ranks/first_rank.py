@@ -19,12 +19,14 @@ from ...base.sibling_files import read_from
 from ...errors import FedJobError
 from ...model import FLModel
 from ...model.header import Header
+from ...model.inputs import Inputs
 from ...model.receipt import Receipt
 from ...model.script_dtypes import DTYPES, abbreviate
 from ...model.task_kinds import TaskKind, for_script
 from ...tensors.safetensors import flatten
 from ...transport.wire import wire_pb2 as wire
 from .. import messages
+from ..inputs.finder import InputFinder, add_to_header
 from ..layer import Offer
 from ..messages import Announcement, Forms, Memory, Result
 from ..observer import Observer
@@ -64,6 +66,7 @@ class FirstRank(Rank):
         self._forms = forms
         self._module_watch = module_watch
         self._scores = scores
+        self._input_finder = InputFinder(module_watch)
         self._has_started = False
         self._has_defect = False
         self._kinds: Mapping[str, TaskKind] = {}  # of the tasks that the script may get in this workflow
@@ -75,8 +78,8 @@ class FirstRank(Rank):
         if not self._has_started:
             self._start_workflow()
         task = self._wait_for_script_task(current, timeout)
-        if isinstance(self._offer.model, Mapping):
-            self._module_watch.offered = tuple(self._offer.model)
+        if self._offer.model is not None:
+            self._module_watch.note_offer(self._offer.model)
         return task
 
     def _start_workflow(self) -> None:
@@ -166,6 +169,7 @@ class FirstRank(Rank):
         result = self._complete(result)
         result = self._round_if_wider(result)
         announce, parts = self._encode_result(result)
+        announce.header = add_to_header(announce.header, self._find_inputs(result))
         if result.scores:
             announce.header = self._scores.within(announce.header, self._protect_scores(result))
         for observer in self._observers:
@@ -211,6 +215,9 @@ class FirstRank(Rank):
                 return encoded
         announce, parts = messages.announce(result.task, *messages.encode(result))
         return self._module_watch.described(result.task, announce), parts
+
+    def _find_inputs(self, result: Result) -> Inputs:
+        return self._input_finder.find(result)
 
     def _protect_scores(self, result: Result) -> str:
         scores = result.scores

@@ -194,7 +194,7 @@ class FrozenTensors:
 
     def describe(self, travelling: Collection[str]) -> Description:
         """Return the description of the module. Reads each tensor once, in the first call that concerns it."""
-        rest = self._rest(travelling)
+        rest = self.list_rest(travelling)
         if new := [name for name in rest if name not in self._sums]:
             constant = constants(self._module())
             self._sums |= {name: checksum(rest[name]) for name in new}
@@ -204,7 +204,7 @@ class FrozenTensors:
 
     def changed(self, travelling: Collection[str]) -> list[str]:
         """Return the tensors that have changed, or are new."""
-        return [name for name, each in self._rest(travelling).items() if self._has_changed(name, each)]
+        return [name for name, each in self.list_rest(travelling).items() if self._has_changed(name, each)]
 
     def _has_changed(self, name: str, tensor: Any) -> bool:
         now, before = checksum(tensor), self._sums.get(name)
@@ -217,7 +217,8 @@ class FrozenTensors:
         self._sums[name] = now
         return False
 
-    def _rest(self, travelling: Collection[str]) -> dict[str, Any]:
+    def list_rest(self, travelling: Collection[str]) -> dict[str, Any]:
+        """Return the module's tensors that do not travel, each under its first name."""
         own = tensors(module) if (module := self._module()) is not None else {}
         first = first_names(own)
         taken = {first.get(name) for name in self.own_names(travelling).values()}

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-
+from ...api.defects import Defect
 from ...api.globs import fits_name
 from ...errors import RemoteProtocolError
 from ...model import FLModel
@@ -17,29 +17,34 @@ from ...model.header import Header, read_header
 from ...model.model_settings import ModelSettings
 from ...model.task_kinds import DESCRIBE, OFFER
 from ...tensors import precision
-from ...tensors.extents import is_plain_tensor
 from ..messages import task_meta
-from . import adapters, leaves
-from .frozen import FrozenTensors, Gather, is_dense, is_module, tensors
+from . import adapters, leaves, left_behind
+from .frozen import FrozenTensors, Gather, is_module, tensors
+from .offered import OfferedTensors
 from .optimizer_watch import OptimizerWatch
 
 if TYPE_CHECKING:
     from ...api.config import SiteConfig
     from ...transport.wire import wire_pb2 as wire
 
+log = logging.getLogger("fedjob")
+
 
 class ModuleWatch:
     """The module that the script trains, beside the global model. warn: takes a reason and a message."""
 
-    def __init__(self, config: SiteConfig, warn: Callable[[str, str], None]) -> None:
+    def __init__(
+        self, config: SiteConfig, warn: Callable[[str, str], None], report_defect: Callable[[Defect], None]
+    ) -> None:
         self._config, self._warn = config, warn
+        self._report_defect = report_defect
         self.chosen = precision.chooser(config.include) or (lambda _: True)
         self.frozen: FrozenTensors | None = None  # None until the script passes a module
         self.tokenizer: Any = None  # or processor, of a patched trainer
         self._settings: ModelSettings | None = None
         self.start = ""  # for `Description.start`
         self.recorded_start = ""  # in the description of the latest task
-        self.offered: tuple[Any, ...] = ()  # the names in the script's offer
+        self._offered = OfferedTensors()
         self._travelling: Collection[str] = ()
         self._own_loop = False  # the script chooses what it sends
         self._warned: set[str] = set()
@@ -67,15 +72,14 @@ class ModuleWatch:
         """Watch this module from now on."""
         if self.frozen is None or not self.frozen.is_of(module):
             self.frozen = FrozenTensors(module, self._config.include, gather)
-            self._warn_of_unmatched(module)
+            if not self._own_loop:  # such a script may still pass the tensors as `keep`
+                self._check_include(keep=None)
         return self.frozen
 
-    def received(self, model: FLModel) -> None:
-        """Warn if the global model has no name of the offered one: `load_state_dict(strict=False)` would load nothing."""
-        names = list(model.params) if isinstance(model.params, Mapping) else []
-        if names and self.offered and not self._config.traits.runs_user_code and set(names).isdisjoint(self.offered):
-            what = f"the global model has none of the script's tensors: it has {names[0]!r}, the script {self.offered[0]!r}"
-            self.warn_once("TensorsNotExchanged", f"{what}; check the names in spec.model.initial")
+    def note_offer(self, offer: Any) -> None:
+        """Remember the tensors of the script's offer, without keeping them in memory."""
+        if not self.is_patched_trainer and not self._config.traits.trains_freely:
+            self._offered = OfferedTensors(offer)
 
     def received_into(self, task: wire.Task, module: Any, received: FLModel) -> None:
         """Watch the module that a script's own loop has passed to `receive`, if any. Raises as `compare` does."""
@@ -104,38 +108,29 @@ class ModuleWatch:
         if why := self.frozen.describe(travelling).mismatch(known):
             raise ValueError(why)
 
-    def begin_training(self) -> None:
-        """Record what optimizers train in this round."""
-        if not self.is_patched_trainer:
-            self._rounds += 1
-            self._optimizers = OptimizerWatch()
+    def begin_training(self, exchanged: Collection[str]) -> None:
+        """Record what this round trains. exchanged: the names in the global model."""
+        if self.is_patched_trainer:
+            return
+        self._rounds += 1
+        self._optimizers = OptimizerWatch()
+        if self._rounds == 1:
+            self._offered.follow(lambda name: name not in exchanged and self.chosen(name), exchanged)
 
     def outgoing(self, model: FLModel) -> FLModel:
-        """Return a result of a script's own loop under the names of the global model; name what it leaves behind."""
+        """Return a result of a script's own loop under the names of the global model; report what it leaves behind."""
         optimizers, self._optimizers = self._optimizers, None
         if self.is_patched_trainer or getattr(model, "params", None) is None:
             return model
-        module = self.module
         self.steps_may_have_missed = optimizers is not None and optimizers.may_have_missed(model.params)
-        if (
-            optimizers
-            and self._rounds == 1
-            and (left := optimizers.left_behind(model.params, model.keep, module, self.chosen))
-        ):
-            self.warn_once(
-                "TensorsNotExchanged",
-                f"the model's optimizer also trains parameters that the site does not send: {listed(left)}; add them "
-                "to the model that the script offers and sends, or pass them as FLModel(keep=…) if they are personal",
-            )
+        if optimizers is not None:
+            self._check_offered(model, optimizers)
+            if self._rounds == 1:
+                self._check_optimizers(model, optimizers)
         if self.frozen is None or not isinstance(model.params, Mapping):
             return model
-        changed = [name for name in self.frozen.changed(self._travelling) if self.chosen(name)]
-        if left := _not_kept(changed, module, model.keep):
-            self.warn_once(
-                "TensorsNotExchanged",
-                f"training changes tensors that the global model lacks: {listed(left)}; offer and send the whole "
-                "state dict, or name the tensors to exchange in spec.model.exchange.include",
-            )
+        if optimizers is not None:
+            self._check_module(model, optimizers)
         renamed = {own: name for name, own in self.frozen.own_names(self._travelling).items() if own != name}
         if renamed.keys().isdisjoint(model.params):
             return model
@@ -147,21 +142,10 @@ class ModuleWatch:
             return announce
         names = [name for name in offered if self.chosen(name)] if isinstance(offered, Mapping) else self._travelling
         known, header = _of_job(task), read_header(announce.header)
-        self._compare_tokens(known)
         own = replace(self.frozen.describe(names), settings=self._find_settings(task, known), start=self.start)
         if isinstance(header, Header) and known.completed(own) != known:
             announce.header = header.described(self._restrict(own, task, known).packed()).to_json()
         return announce
-
-    def _compare_tokens(self, known: Description) -> None:
-        added = known.settings.list_added_tokens() if known.settings else {}
-        convert = getattr(getattr(self.tokenizer, "tokenizer", self.tokenizer), "convert_tokens_to_ids", None)
-        if added and convert and convert(list(added)) != list(added.values()):
-            self.warn_once(
-                "TokenizersDiffer",
-                "added tokens have other IDs here than at another site, so the job averages unrelated embeddings; add "
-                "the same tokens in the same order at every site",
-            )
 
     def _find_settings(self, task: wire.Task, known: Description) -> ModelSettings | None:
         """Return the settings of a Hugging Face model, if the job lacks them. A trainer completes them as it starts."""
@@ -192,31 +176,66 @@ class ModuleWatch:
             self._warned.add(reason)
             self._warn(reason, message)
 
-    def _warn_of_unmatched(self, module: Any) -> None:
-        """Name what a pattern such as `*lora_*` leaves behind, although the adapter is of no use without it."""
+    # --------------------------------------------------------------------------------- tensors beside the global model
+
+    def report_changed(self, what: str, names: Collection[str]) -> None:
+        """Report tensors outside the global model whose values training has changed. what: precedes their names."""
+        if self._config.noise is None:
+            self._report_unexchanged(what, names)
+        elif names:  # the finding depends on the data, and has no noise
+            log.warning("%s: %s", what, listed(list(names)))
+
+    def _report_unexchanged(self, what: str, names: Collection[str]) -> None:
+        if names:
+            self._report_defect(Defect("TensorsNotExchanged", f"{what}: {listed(list(names))}", names=tuple(names)))
+
+    def _check_offered(self, result: FLModel, optimizers: OptimizerWatch) -> None:
+        """Report the tensors that the script has offered and trained, and that the initial model lacks."""
+        offered = self._offered
+        if self.module is not None and offered.names <= tensors(self.module).keys():
+            return  # see `_check_module`
+
+        if self._config.noise is None:
+            lost = left_behind.find_lost(offered.find_changed(), offered.find_replaced(), result, offered.names)
+        else:
+            # Whether values change depends on the data, so every array counts that may be trained.
+            followed = offered.list_tensors().items()
+            trained = {name: each for name, each in followed if not leaves.is_tensor(each) or optimizers.trains(each)}
+            lost = left_behind.find_lost(trained, offered.list_released(), result, offered.names)
+        self._report_unexchanged("the script trains offered tensors that spec.model.initial lacks", lost)
+
+    def _check_optimizers(self, result: FLModel, optimizers: OptimizerWatch) -> None:
+        lost = optimizers.left_behind(result.params, result.keep, self.module, self.chosen)
+        self._report_unexchanged("the model's optimizer also trains parameters that the site does not send", lost)
+
+    def _check_module(self, result: FLModel, optimizers: OptimizerWatch) -> None:
+        """Report the tensors of the watched module that training changes, and that the global model lacks."""
+        assert self.frozen is not None
+        rest = self.frozen.list_rest(self._travelling)
+        if self._config.noise is None:
+            names = self.frozen.changed(self._travelling)
+        else:  # whether values change depends on the data
+            names = [name for name, each in rest.items() if optimizers.trains(each)]
+        # Integers, such as the batch counter of a BatchNorm, do not take part in a prediction.
+        trained = {name: rest[name] for name in names if self.chosen(name) and rest[name].is_floating_point()}
+        lost = left_behind.find_unsaved(trained, result.keep)
+        self._report_unexchanged("training changes tensors that the global model lacks", lost)
+        if self._rounds == 1:
+            self._check_include(result.keep)
+
+    def _check_include(self, keep: Any) -> None:
+        """Report what a pattern such as `*lora_*` leaves behind, although the adapter is of no use without it."""
         if not precision.choosing(self._config.include):
             return
-        own, drawn = tensors(module), set(map(id, adapters.drawn(module)))
+        own, drawn = tensors(self.module), set(map(id, adapters.drawn(self.module)))
         unread = adapters.replaced(own)
         needed = [n for n, each in own.items() if (id(each) in drawn or ".modules_to_save." in n) and n not in unread]
         unwanted = [pattern[1:] for pattern in self._config.include if pattern.startswith("!")]
-        if left := [n for n in needed if not self.chosen(n) and not any(fits_name(each, n) for each in unwanted)]:
-            self.warn_once(
-                "TensorsNotIncluded",
-                f"spec.model.exchange.include leaves out tensors that are not in the base model's checkpoint: "
-                f"{listed(left)}; include them, or keep them at the sites with a pattern that begins with '!'",
-            )
-
-
-def _not_kept(names: list[str], module: Any, keep: Any) -> list[str]:
-    """Return the tensors of a module that the script's kept state has neither themselves nor as a copy."""
-    if not names or keep is None:
-        return names
-    own = tensors(module)
-    kept = [each for each in leaves.leaves(keep).values() if is_plain_tensor(each) or isinstance(each, np.ndarray)]
-    return [
-        name for name in names if not (is_dense(own[name]) and any(leaves.are_close(each, own[name]) for each in kept))
-    ]
+        left = {n: own[n] for n in needed if not self.chosen(n) and not any(fits_name(each, n) for each in unwanted)}
+        self._report_unexchanged(
+            "spec.model.exchange.include omits tensors that are not in the base model's checkpoint",
+            left_behind.find_unsaved(left, keep),
+        )
 
 
 def _of_job(task: wire.Task) -> Description:

@@ -4,7 +4,7 @@ A parameter is named only on evidence: its optimizer also trains tensors of the 
 can be a copy of it. So an optimizer of a personal model is no finding, and neither are master weights.
 
 The interface is `OptimizerWatch`. It hooks the steps of torch optimizers, and scans the heap for modules to name what it
-finds. The only consequence is a warning, and in any doubt it finds nothing. Do not extend this inspection.
+finds. A finding fails the job, so in any doubt it finds nothing. Do not extend this inspection.
 """
 
 from __future__ import annotations
@@ -50,6 +50,13 @@ class OptimizerWatch:
             return False
         trained = _addresses(reference() for references in self._trained for reference in references)
         return not self._had_rate or trained.isdisjoint(_addresses(leaves.leaves(params).values()))
+
+    def trains(self, tensor: Any) -> bool:
+        """Return whether an optimizer has stepped on a tensor; without any step, whether it requires a gradient."""
+        if not self._trained:
+            return bool(tensor.requires_grad)
+        trained = _addresses(reference() for references in self._trained for reference in references)
+        return not trained.isdisjoint(_addresses([tensor]))
 
     def left_behind(self, params: Any, keep: Any, module: Any, chosen: Callable[[str], bool]) -> list[str]:
         """Return the names of trained parameters that a result lacks.

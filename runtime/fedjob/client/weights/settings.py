@@ -26,7 +26,7 @@ log = logging.getLogger("fedjob")
 
 def find_settings(module: Any, tokenizer: Any) -> ModelSettings | None:
     """Return the settings of the one model of transformers that a module trains, within the limits; else None."""
-    models = _find_models(module, "")
+    models = find_models(module, "")
     if len(models) > 1:
         models = {name: each for name, each in models.items() if any(p.requires_grad for p in each.parameters())}
     if len(models) != 1:
@@ -48,7 +48,7 @@ def find_settings(module: Any, tokenizer: Any) -> ModelSettings | None:
     return next((each for each in (settings, settings.without_tokenizer()) if each.fits), settings.without_text())
 
 
-def _find_models(module: Any, prefix: str) -> dict[str, Any]:
+def find_models(module: Any, prefix: str) -> dict[str, Any]:
     """Return the outermost models of transformers, by the prefix of their tensors."""
     modeling = sys.modules.get("transformers.modeling_utils")
     if modeling is None or module is None:
@@ -57,7 +57,7 @@ def _find_models(module: Any, prefix: str) -> dict[str, Any]:
         return {prefix: module}
     found: dict[str, Any] = {}
     for name, child in module.named_children():
-        found |= _find_models(child, f"{prefix}{name}.")
+        found |= find_models(child, f"{prefix}{name}.")
     return found
 
 

@@ -21,7 +21,7 @@ from .local_base import complete_adapter, find_base
 from .source import MODEL_FILE, XGBOOST_FILE
 
 Tell = Callable[[str], None]
-_LEFT_AT_SITES = ("TensorsNotExchanged", "TensorsNotIncluded")
+_LEFT_AT_SITES = ("TensorsNotExchanged", "TensorsNotIncluded")  # as warnings, only in runs of fedjob 0.5 and earlier
 
 
 @dataclass(frozen=True)
@@ -143,6 +143,8 @@ def _convert(run: Run, model: Path, options: Options, folder: Path, tell: Tell) 
 def _warn_of_personal_tensors(run: Run, tell: Tell, *, is_adapter: bool) -> None:
     if any(warning.reason in _LEFT_AT_SITES for warning in run.status.warnings):
         tell("warning: the sites trained tensors that they did not send; the export has the base model's values there")
+    elif any(entry.reason in _LEFT_AT_SITES for entry in run.spec.accept or ()):
+        tell("warning: the job accepts that sites train tensors without sending them; the export lacks that training")
     elif run.spec.model.exchange.include and not is_adapter:
         tell("tensors outside spec.model.exchange.include have their initial values, even if the sites trained them")
 

@@ -14,6 +14,7 @@ from ...api.defects import MOST_NAMES, Defect, explain, find_unaccepted, is_acce
 from ...api.result import Absence, JobResult
 from ...api.v1alpha1.defects import KINDS
 from ...errors import JobFailed, PeerFailed
+from ...model.inputs import Inputs
 from ...model.task_kinds import OFFER, TRAIN, TaskKind
 from ...telemetry.conditions import Conditions
 from ...telemetry.records import Details, Missing, RoundRecord, SiteRound
@@ -39,6 +40,7 @@ from .monitor import Monitor
 from .quorum import Rule
 from .round_folders import RoundFolders, round_number
 from .server_tasks import ServerTasks
+from .site_inputs import SiteInputs
 from .site_tasks import SiteTasks
 from .task import TaskKey
 from .task_table import Outcome
@@ -83,6 +85,7 @@ class Coordinator:
         self.described = DescriptionRecord(folder, attempt)
         self.conditions = Conditions()
         self.warnings = Warnings(folder / WARNINGS_FILE)
+        self._inputs = SiteInputs(limits.accept)
         self.details = Details()  # of the open round
         self.metric_weights = MetricWeights(limits.max_examples)
 
@@ -144,6 +147,7 @@ class Coordinator:
 
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""
+        self.raise_site_defect()  # or a masked round would begin to open its sum, and could not run again
         required = frozenset() if self.kinds[task.kind].ignores_required else self.required
         rule = Rule(quorum, self.limits.round_seconds, close, required, self.limits.wait_seconds)
         key = self._server_tasks.send(task, frozenset(to), rule)
@@ -217,6 +221,11 @@ class Coordinator:
         if not is_accepted(self.limits.accept, defect):
             # All sites run the same script, so an entry for this site alone would only move the failure to the next.
             self._monitor.fail(explain([replace(defect, site="")], self.limits.accept))
+
+    def compare_inputs(self, site: str, inputs: Inputs) -> None:
+        """Fail the job if the inputs of a site's model differ from another site's. Call it with the lock."""
+        if inputs and (defect := self._inputs.compare(site, inputs)):
+            self._monitor.fail(explain([defect], self.limits.accept))
 
     def raise_site_defect(self) -> None:
         """Raise JobFailed if a site has reported a defect. Every wait for sites does so too."""

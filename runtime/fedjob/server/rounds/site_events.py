@@ -20,6 +20,7 @@ from ...api.result import Absence
 from ...errors import CodecError, TransportError
 from ...model.description import unpacked
 from ...model.header import Header
+from ...model.inputs import read_inputs
 from ...model.receipt import Receipt
 from ...model.task_kinds import SUMMARIZE
 from ...telemetry.records import SiteRound
@@ -374,11 +375,12 @@ class SiteEvents:
         if self._tasks.waits_for(task.key, name):
             if header.description and (refusal := self._describe(name, header.description)):
                 return self._decide(Result(name, task.key, refusal=refusal))
+            self._job.compare_inputs(name, read_inputs(header.inputs))
             task.take(name, header, parts, entries, self._note_result(name, task, header))
             self._sites.reset_task_bytes(name)
             if told:
                 log.warning("%s: %s", name, told, extra={"site": name})
-        facts = {"header": replace(header, description="").to_dict(), "parts": entries}
+        facts = {"header": replace(header, description="", inputs={}).to_dict(), "parts": entries}
         receipt = self._decide(Result(name, task.key, upload, facts=facts))
         return replace(receipt, message=receipt.message or told)
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from ...api import FederatedJob, JobSpec
 from ...api.config import ServerConfig
+from ...api.v1alpha1.defects import KINDS
 from ...base.files import atomic_write, remove_temporary
 from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
@@ -102,6 +103,8 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = "OpenRound"
     if what in ("", "LastTask") and _may_have_unusable_updates(config.job.spec, last, scripts):
         what = "OpenRound"
+    if what in ("", "LastTask") and _has_found_defect(config, last):
+        what = "OpenRound"
     if what:
         _repeat(config, what, last)
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
@@ -158,6 +161,16 @@ def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:
         warnings = Warnings(config.state / WARNINGS_FILE)
         warnings.add("StateNotRestored", f"since attempt {config.attempt}, {site_state.warning(lost)}")
         warnings.save()
+
+
+def _has_found_defect(config: ServerConfig, last: Attempt | None) -> bool:
+    """Return whether the last attempt has failed on a defect, which any update of its open round may have."""
+    if last is None or not config.job.spec.workflow.traits.starts_from_model:
+        return False
+    with contextlib.suppress(StateError):  # the server reports it
+        end = JobRecord(config.state, last.number).result("")
+        return end is not None and end.reason in KINDS
+    return False
 
 
 def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:

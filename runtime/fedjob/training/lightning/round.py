@@ -109,8 +109,7 @@ class Round:
         """Name what keeps this round's training, or the next global model, from taking effect."""
         trainer, client = self._trainer, self._exchange.client
         self._swaps.check()
-        for message in self._unsent.describe(trainer, trainer.optimizers, client.module_watch.chosen):
-            client.warn("TensorsNotExchanged", message)
+        self._unsent.report(trainer, trainer.optimizers, client.module_watch)
         for message in self._optimization.find_risks():
             client.warn("WeightsReplaced", message)
 

@@ -1,0 +1,177 @@
+"""Sites whose tables or tokenizers give the same weights different inputs, and correct scripts that look alike."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import fedjob
+from fedjob import FLModel, testing
+from fedjob.api import Acceptance, Cyclic, Exchange, FedAvg, Privacy, Swarm
+from fedjob.model.header import Header, read_header
+from fedjob.model.inputs import Inputs
+from fedjob.server.rounds.site_inputs import SiteInputs
+from harness.noised import privacy
+
+FEATURES = ["age", "bmi", "egfr"]
+ROWS = pd.DataFrame({"age": [1, 2, 3], "bmi": [4, 6, 5], "egfr": [9, 7, 8], "died": [0, 1, 0]})
+SWAPPED = ROWS[["egfr", "bmi", "age", "died"]]
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Run a job in which the sites a and b have one table, and c has another. prepare: returns the features."""
+
+    def run_job(prepare, odd, usual=ROWS, workflow=FedAvg(rounds=2), personal=False, **options):
+        for site, table in zip("abc", (usual, usual, odd), strict=True):
+            table.to_csv(tmp_path / f"{site}.csv", index=False)
+
+        def script():
+            width = prepare(fedjob.read_table(tmp_path / f"{fedjob.get_site_name()}.csv")).shape[1]
+            own = {"encoder": np.zeros((width, 3))} if personal else {}
+            fedjob.init({"w": np.zeros(width)} | own)
+            while received := fedjob.receive():
+                fedjob.send(FLModel(params={"w": received.params["w"] + 1} | own, metrics={"loss": 1}))
+
+        start = {"w": np.zeros(3)} if "examples" in options else None
+        return testing.run(workflow, start, dict.fromkeys("abc", testing.Script(script)), **options)
+
+    return run_job
+
+
+def without_label(table):
+    return table.drop(columns="died").to_numpy()
+
+
+def multiplied(table):
+    features = table.drop(columns="died")
+    features @ np.zeros(3)
+    return features
+
+
+BY_POSITION = {
+    "to_numpy": without_label,
+    "values": lambda table: table.iloc[:, :-1].values,
+    "asarray": lambda table: np.asarray(table[[name for name in table.columns if name != "died"]]),
+    "sliced": lambda table: table.to_numpy()[:, :-1],
+    "intercept": lambda table: np.column_stack([np.ones(3), table.drop(columns="died").dropna()]),
+    "product": multiplied,
+}
+
+
+@pytest.mark.parametrize("name", BY_POSITION)
+def test_columns_in_another_order_fail_the_job(run, name):
+    assert not run(BY_POSITION[name], ROWS).warnings
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*(egfr, age .* age, egfr|age, egfr .* egfr, age)"):
+        run(BY_POSITION[name], SWAPPED)
+
+
+def test_another_column_fails_the_job(run):
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*creatinine"):
+        run(without_label, ROWS.rename(columns={"egfr": "creatinine"}))
+
+
+@pytest.mark.parametrize(
+    "prepare",
+    [
+        lambda table: pd.get_dummies(table.drop(columns="died")).to_numpy(float),
+        lambda table: np.hstack([table[FEATURES].values, pd.get_dummies(table["ward"]).values]),
+    ],
+)
+def test_one_hot_columns_of_other_categories_fail_the_job(run, prepare):
+    usual = ROWS.assign(ward=["icu", "surgery", "icu"])
+    assert not run(prepare, ROWS.assign(ward=["surgery", "icu", "icu"]), usual).warnings
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*oncology"):
+        run(prepare, ROWS.assign(ward=["icu", "oncology", "icu"]), usual)
+
+
+def checked_first(table):
+    assert not np.isnan(table.to_numpy()).any()
+    return np.column_stack([table[name] for name in FEATURES])
+
+
+def checked_last(table):
+    features = table[FEATURES].to_numpy()
+    assert not np.isnan(table.values).any()
+    return features
+
+
+def scaled_whole(table):
+    return pd.DataFrame(table.to_numpy() / 2, columns=table.columns)[FEATURES].to_numpy()
+
+
+def explored(table):
+    table.describe(), table.corr(), table.T, list(table.iterrows()), np.log1p(table), table.isna().values.any()
+    return np.zeros((3, 3))
+
+
+BY_NAME = {
+    "list": lambda table: table[FEATURES].to_numpy(),
+    "checked first": checked_first,
+    "checked last": checked_last,
+    "scaled whole": scaled_whole,
+    "explored": explored,
+}
+
+
+@pytest.mark.parametrize("name", BY_NAME)
+@pytest.mark.parametrize("odd", [SWAPPED, SWAPPED.assign(unused=1)], ids=["swapped", "wider"])
+def test_a_script_that_selects_by_name_takes_any_file(run, name, odd):
+    assert not run(BY_NAME[name], odd).warnings
+
+
+def test_differences_outside_the_input_do_not_count(run):
+    assert not run(without_label, ROWS[["died", *FEATURES]]).warnings
+    assert not run(without_label, ROWS.rename(columns={"bmi": "BMI"})).warnings
+    assert not run(BY_POSITION["sliced"], ROWS.rename(columns={"died": "outcome"})).warnings
+
+
+def test_a_personal_first_layer_may_read_other_columns(run):
+    assert not run(without_label, SWAPPED, personal=True, exchange=Exchange(include=["!encoder"])).warnings
+
+
+def test_a_job_accepts_the_columns_of_one_site(run):
+    assert not run(without_label, SWAPPED, accept=[Acceptance(reason="InputsDiffer", site="c")]).warnings
+    with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+        run(without_label, SWAPPED, accept=[Acceptance(reason="InputsDiffer", site="a")])
+
+
+@pytest.mark.parametrize("kind", [FedAvg, Cyclic, Swarm])
+def test_one_round_of_any_workflow_is_enough(run, kind):
+    with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+        run(without_label, SWAPPED, workflow=kind(rounds=1))
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"privacy": Privacy(secure_aggregation="Masks")},
+        {"privacy": Privacy(metrics="Withhold")},
+        {"privacy": privacy(metrics="Send"), "examples": dict.fromkeys("abc", 10)},
+    ],
+    ids=["masks", "withheld metrics", "noise"],
+)
+def test_a_protected_job_compares_only_digests(run, options):
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*their logs list them") as failure:
+        run(without_label, SWAPPED, **options)
+    assert "egfr" not in failure.value.message
+
+
+@pytest.mark.security
+def test_nothing_of_the_columns_leaves_beside_noised_updates(run):
+    assert run(without_label, SWAPPED, privacy=privacy(metrics="Withhold"), examples=dict.fromkeys("abc", 10))
+
+
+@pytest.mark.parametrize(
+    "inputs",
+    [{"vocabulary": "text"}, {"tables": [{}]}, {"tables": [{"count": 1, "digests": [], "names": [1]}]}, {"tables": 1}],
+)
+def test_invalid_inputs_make_a_header_malformed(inputs):
+    assert read_header(Header(inputs=inputs).to_json()).reason == "Malformed"
+
+
+def test_a_vocabulary_is_compared_only_where_it_is_known():
+    sites = SiteInputs(accept=())
+    assert sites.compare("a", Inputs(vocabulary="0" * 16)) is None
+    assert sites.compare("b", Inputs()) is None
+    assert "tokenizers of c and a" in sites.compare("c", Inputs(vocabulary="1" * 16)).message
