@@ -2047,6 +2047,17 @@ spec:
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - type
+              trackedParameters:
+                description: 'Variables, arguments and custom options whose text trackers may get, such as trainer.env.MODEL, --optimizer or sites.*.args.
+                  A series adds those that it varies. Default: only short numbers and booleans.'
+                type: array
+                maxItems: 256
+                items:
+                  type: string
+                  minLength: 1
+                  maxLength: 256
+                  pattern: ^[^\n]+$
+                x-kubernetes-list-type: atomic
               submitter:
                 description: 'Kubernetes user who submits the job, written by `fedjob submit`. Only this user may set it, or change what the sites
                   are asked to run. Default: sites are told no name. Allowed: text without control characters.'

@@ -43,6 +43,7 @@ NOT_IN_ASSIGNMENT = {
     "startWhen",
     "submitter",
     "suspend",
+    "trackedParameters",
     "tracking",
     "ttlSecondsAfterFinished",
     # For the command that submits the job.

@@ -79,6 +79,7 @@ def _member_names(of: str, values: Mapping[str, Any]) -> list[str]:
 
 def _flatten(job: FederatedJob) -> dict[str, Any]:
     document = job.untracked().model_dump(mode="json", by_alias=True, exclude_none=True)
+    document["spec"].pop("trackedParameters", None)  # like the trackers, it does not affect the job
     if job.spec.accept:
         document["spec"]["accept"] = ", ".join(map(str, job.spec.accept))
     return dict(_leaves(document, ""))

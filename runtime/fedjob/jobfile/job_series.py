@@ -7,17 +7,19 @@ import itertools
 import math
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn
 
 from fedjob.api import FederatedJob
 from fedjob.api.limits import SERIES_JOBS
+from fedjob.api.v1alpha1.tracking import MOST_TRACKED
 from fedjob.base.text.formatting import names_text, plural
 from fedjob.jobfile import defaults
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.errors import JobFileError, Problem, shown
+from fedjob.jobfile.free_text import FreeValue, find_varied, list_free_values
 from fedjob.jobfile.load import loads
 from fedjob.jobfile.overrides import Override
 
@@ -117,8 +119,10 @@ def plan_series(
 
     members = [Member(read([*overrides, *settings], warn=False), settings) for settings in itertools.product(*axes)]
     _check_distinct(members)
+    varied = [list_free_values(member.job.spec) for member in members]
     if options.baseline:
         members = _add_baselines(members)
+    members = [_track_varied(member, varied) for member in members]
     return Series(first.metadata.name, _rename(members, first.metadata.name))
 
 
@@ -184,6 +188,16 @@ def _add_baselines(members: Sequence[Member]) -> list[Member]:
         common = tuple(setting for setting in member.settings if all(setting in each.settings for each in sharing))
         extended.append(Member(baselines[at], common, is_baseline=True))
     return extended
+
+
+def _track_varied(member: Member, series: Sequence[Mapping[str, FreeValue]]) -> Member:
+    """Let trackers show the text that sets a job apart from the others."""
+    spec = member.job.spec
+    if not (paths := find_varied(spec, series)):
+        return member
+    listed = tuple(dict.fromkeys([*(spec.tracked_parameters or ()), *paths]))
+    spec = spec.model_copy(update={"tracked_parameters": listed[:MOST_TRACKED]})
+    return replace(member, job=member.job.model_copy(update={"spec": spec}))
 
 
 def _identify(job: FederatedJob) -> str:

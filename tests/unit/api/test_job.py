@@ -227,7 +227,7 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
             change("spec/quota", {}),
             "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
             "startWhen, startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
-            "cleanPodPolicy, scheduling, privacy, accept, tracking, submitter, study",
+            "cleanPodPolicy, scheduling, privacy, accept, tracking, trackedParameters, submitter, study",
             id="an unknown field is rejected",
         ),
     ],

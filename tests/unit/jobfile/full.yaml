@@ -106,4 +106,5 @@ spec:
   privacy: {peerEncryption: Preferred, metrics: Send}
   accept: [{reason: ModelNotLoaded}, {reason: SitesDiffer, site: hospital-a, column: age}, {reason: TensorsNotExchanged, tensor: head.*}]
   tracking: [{type: MLflow, project: Digits 2, destination: research}, {type: TensorBoard}, {type: Plugin, plugin: sqlite}]
+  trackedParameters: [trainer.env.MODEL, --optimizer]
   submitter: author@uni.example

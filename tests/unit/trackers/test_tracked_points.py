@@ -17,6 +17,7 @@ from typer.testing import CliRunner
 from fedjob import jobfile
 from fedjob.cli.commands import app
 from fedjob.errors import StateError
+from fedjob.jobfile.job_series import SeriesOptions, plan_series
 from fedjob.results.run_folder import take_lock
 from fedjob.results.trackers import target
 from fedjob.results.trackers.marks import Diverged, Mark, Tally
@@ -113,9 +114,12 @@ def test_parameters_have_hyperparameters_and_no_secrets(tmp_path: Path) -> None:
     variables = {
         "LR": "1e-3", "MAX_TOKENS": "512", "MODEL": "org/model-1B", "HF_TOKEN": "s3cret", "PGPASSWORD": "s3cret",
         "apiKey": "s3cret", "DB": "postgres://me:s3cret@db", "A": "s3cret" * 6, "B": '{"p": "s3cret"}',
+        "DBPASS": "s3cret", "X": "s3cret", "DBPIN": "4711", "DB_PASS": "4711", "CARD": "471147114711", "ZIP": "04711",
+        "SEED": "20240131", "LAYERS": "[64, 32]", "PIN_MEMORY": "1", "USE_AUTH": "true", "STEPS": "50000000",
         "C": "5ec7e700-1111-2222-3333-444444444444",
     }  # fmt: skip
     words = ["python", "-u", "t.py", "--lr=0.1", "--api-key", "s3cret", "--pw=s3cret", "--url=a://s3cret@b", "x s3cret"]
+    words += ["-ps3cret", "s3cret==", "--arch", "s3cret", "--pin", "4711", "model.depth=3", "--optimizer", "adam"]
     env = [{"name": name, "value": value} for name, value in variables.items()]
     write_run(
         tmp_path,
@@ -123,17 +127,42 @@ def test_parameters_have_hyperparameters_and_no_secrets(tmp_path: Path) -> None:
             "type": "Custom",
             "rounds": 1,
             "file": "w.py",
-            "customOptions": {"q": 2, "db": {"password": "s3cret"}},
+            "customOptions": {"q": 2, "db": {"password": "s3cret", "pin": 4711}, "l": [1, "s3cret"]},
         },
         trainer={"command": words, "env": env, "files": {"t.py": "s3cret", "w.py": ""}},
         sites=[{"name": "a", "args": words, "env": env, "token": "s3cret.e30.e30"}],
         submitter="s3cret@uni.example",
+        model={"initial": {"object": "net:Net(3, url='s3cret')"}},
+        trackedParameters=["trainer.env.MODEL", "--optimizer", "trainer.env.*PASS*"],
     )
     found = parameters(jobfile.load(tmp_path / "job.yaml"))
-    assert not re.search("s3cret|5ec7e7", repr(found))
-    assert found["a"]["args"] == f"python -u t.py --lr=0.1 --api-key {HIDDEN} --pw={HIDDEN} --url={HIDDEN} {HIDDEN}"
-    kept = {f"trainer.env.{name}": variables[name] for name in ("LR", "MAX_TOKENS", "MODEL")}
+    assert not re.search("s3cret|5ec7e7|4711", repr(found))
+    assert found[JOB]["trainer.command"].replace(HIDDEN, "*") == (
+        "python -u t.py --lr=0.1 --api-key * --pw=* --url=* * * * --arch * --pin * model.depth=3 --optimizer adam"
+    )
+    assert found["a"]["env.LR"] == "1e-3"
+    shown = ("LR", "MAX_TOKENS", "MODEL", "SEED", "LAYERS", "PIN_MEMORY", "USE_AUTH", "STEPS")
+    kept = {f"trainer.env.{name}": variables[name] for name in shown}
     assert found[JOB].items() >= {**kept, "workflow.customOptions.q": 2, "workflow.type": "Custom"}.items()
+
+
+@pytest.mark.security
+def test_parameters_have_the_text_that_a_series_varies_and_no_other() -> None:
+    text = """
+apiVersion: fedjob.dev/v1alpha1
+kind: FederatedJob
+metadata: {name: study}
+spec:
+  workflow: {rounds: 1}
+  trainer: {command: [python, t.py], env: [{name: DB, value: s3cret}]}
+  sites: [{name: a}, {name: b}]
+"""
+    vary = ["trainer.env.ARCH=resnet,vit", "trainer.command=[python, t.py, s3cret],[python, t.py, -v, x, s3cret]"]
+    series = plan_series(text, "job.yaml", [], SeriesOptions(vary, baseline=True))
+    stored = [jobfile.loads(jobfile.to_yaml(member.job), "job.yaml") for member in series.members]
+    found = [parameters(job)[JOB] for job in stored]
+    assert {each["trainer.env.ARCH"] for each in found} == {"resnet", "vit"}
+    assert "s3cret" not in repr(found)
 
 
 @pytest.mark.security

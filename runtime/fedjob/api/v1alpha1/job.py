@@ -56,7 +56,7 @@ from fedjob.api.v1alpha1.privacy import (
 )
 from fedjob.api.v1alpha1.study import Study
 from fedjob.api.v1alpha1.submitter import Token, Username
-from fedjob.api.v1alpha1.tracking import Tracker, broken_tracking_rules
+from fedjob.api.v1alpha1.tracking import MOST_TRACKED, ParameterPath, Tracker, broken_tracking_rules
 from fedjob.api.v1alpha1.workflow import GOAL_DESCRIPTION, broken_round_rules
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING, REPLACING, UNSCORED
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
@@ -752,6 +752,14 @@ class JobSpec(Part):
         max_length=3,
         description="Experiment trackers that receive the job's metrics, each type once. A tracker's failure never "
         "delays or fails the job. On a cluster, a change applies from the server's next start. Default: none.",
+    )
+    tracked_parameters: tuple[ParameterPath, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=MOST_TRACKED,
+        exclude_if=lambda value: value is None,
+        description="Variables, arguments and custom options whose text trackers may get, such as trainer.env.MODEL, "
+        "--optimizer or sites.*.args. A series adds those that it varies. Default: only short numbers and booleans.",
     )
     submitter: Username | None = Field(
         default=None,

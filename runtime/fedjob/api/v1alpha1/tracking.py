@@ -1,7 +1,7 @@
 """The experiment trackers of a job: `spec.tracking`."""
 
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
@@ -31,6 +31,10 @@ ProjectName = Annotated[
         title="letters, digits, '-', '_', '.' and spaces, starting and ending with a letter or digit, "
         "or a path such as /Shared/digits",
     ),
+]
+MOST_TRACKED: Final = 256  # entries of trackedParameters
+ParameterPath = Annotated[
+    str, Field(min_length=1, max_length=256, pattern=r"^[^\n]+$", title="the path of a value, or the name of an option")
 ]
 
 
