@@ -391,15 +391,18 @@ def run(
         model.load_state_dict(run.model)
     """
     errors.require_posix()
-    from . import notebook
-    from .jobfile.arguments import read_overrides
+    from .base import interrupts
 
-    policies = [f"{site}={path}" for site, path in policy.items()] if isinstance(policy, Mapping) else [policy]
-    options = [os.fspath(each) for each in policies if each is not None]
-    overrides = read_overrides(set, rounds)
-    return notebook.run(
-        job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options, sites=sites
-    )
+    with interrupts.watched():  # imports can swallow an interrupt too
+        from . import notebook
+        from .jobfile.arguments import read_overrides
+
+        policies = [f"{site}={path}" for site, path in policy.items()] if isinstance(policy, Mapping) else [policy]
+        options = [os.fspath(each) for each in policies if each is not None]
+        overrides = read_overrides(set, rounds)
+        return notebook.run(
+            job, overrides, data or {}, runs, resume=resume, in_place=in_place, policies=options, sites=sites
+        )
 
 
 def compare(

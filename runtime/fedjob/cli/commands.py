@@ -15,6 +15,7 @@ from typer.core import TyperCommand
 
 from .. import FedJobError, __version__
 from ..api import FederatedJob
+from ..base import interrupts
 from ..base.terminal import emit, say, say_error
 from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
 from ..jobfile.load import text_of
@@ -90,6 +91,11 @@ class RunCommand(TyperCommand):
                 count = value or following
                 _refuse(f"--rounds: no such option; use --set workflow.rounds={count if count.isdecimal() else 'N'}")
         return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        """Run the command, and lose no Ctrl-C."""
+        with interrupts.watched():
+            return super().invoke(ctx)
 
 
 app = typer.Typer(
@@ -554,10 +560,10 @@ def heed_endings() -> None:
             signal.signal(number, _interrupt)
 
 
-def _interrupt(*_: object) -> NoReturn:
+def _interrupt(*_: object) -> None:
     for number in _ENDINGS:  # a closing terminal sends SIGHUP twice, from the shell and from the kernel
         signal.signal(number, signal.SIG_IGN)
-    raise KeyboardInterrupt
+    interrupts.interrupt()
 
 
 def _refuse(message: str) -> NoReturn:

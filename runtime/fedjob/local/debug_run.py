@@ -10,10 +10,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
 from dataclasses import replace
 
 from ..api import FederatedJob
 from ..api.endings import Exit
+from ..base import interrupts
 from ..telemetry.records import STATUS_FILE, write_status
 from . import python_command, subreaper
 from .paths import usable
@@ -86,13 +88,14 @@ def _describe_sites(run: Run) -> None:
 def _run_in_foreground(run: Run, stdout: int | None) -> int:
     command = [sys.executable, "-m", "fedjob.local.debug", str(run.keys), str(run.source)]
     environment = dict(run.scripts[0].environment)
-    # The run folder has no module that could hide one of Python's.
-    with subprocess.Popen(
-        command, cwd=run.folder, env=environment, stdout=stdout, preexec_fn=subreaper.die_with_parent
-    ) as child:
-        before = signal.signal(signal.SIGINT, signal.SIG_IGN)  # the child gets Ctrl-C too, and pdb has a use for it
-        try:
-            return child.wait()
-        finally:
-            signal.signal(signal.SIGINT, before)
-            child.kill()
+    with ExitStack() as stack:
+        with interrupts.deferred():
+            # The run folder has no module that could hide one of Python's.
+            child = subprocess.Popen(
+                command, cwd=run.folder, env=environment, stdout=stdout, preexec_fn=subreaper.die_with_parent
+            )
+            stack.enter_context(child)
+            stack.callback(child.kill)
+            before = signal.signal(signal.SIGINT, signal.SIG_IGN)  # the child gets Ctrl-C too, and pdb has a use for it
+            stack.callback(signal.signal, signal.SIGINT, before)
+        return child.wait()

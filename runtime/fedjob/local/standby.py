@@ -67,7 +67,7 @@ def _start(environment: Mapping[str, str]) -> Standby | None:
             stdout=out,
             stderr=subprocess.STDOUT,
             start_new_session=True,
-            preexec_fn=die_with_parent,
+            preexec_fn=die_with_parent,  # its fork hooks lose no Ctrl-C, as `cli.main` exits within the handler
         )
         return Standby(process, environment)
     return None

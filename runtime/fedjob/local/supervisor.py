@@ -15,10 +15,12 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import BinaryIO
 
 from ..api import FailureRule, endings
 from ..api.restart_policy import End, decide, delay_seconds
 from ..api.result import Absence, JobResult
+from ..base import interrupts
 from ..base.text.absences import grouped
 from ..base.text.formatting import names_text
 from ..base.text.last_error import TERMINATION_VARIABLE
@@ -64,6 +66,7 @@ def supervise(run: Run) -> int:
         if any(script.takes_turns for script in run.scripts) and not _start_pool(run, exits):
             return 1
         while True:
+            interrupts.raise_if_pending()
             code = _step(run, exits, until)
             if code is not None:
                 return code
@@ -413,16 +416,7 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
             local_exit.stages_file(run.keys / process.name).write_bytes(b"")
         with _log_path(run, process.name).open("ab") as out:
             process.said = out.tell()
-            started = _preloaded(run, process) or subprocess.Popen(
-                process.command,
-                cwd=process.directory,
-                env=dict(process.environment),
-                stdin=subprocess.DEVNULL,
-                stdout=out,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,  # only the runner gets Ctrl-C; it stops the others in order
-                preexec_fn=subreaper.die_with_parent,
-            )
+            started = _preloaded(run, process) or _spawn(process, out)
     except OSError as e:
         if process.restarts and e.errno in _NO_ROOM:
             log.warning("cannot start %s: %s", process.name, e.strerror)
@@ -434,6 +428,22 @@ def _start(run: Run, process: Process, exits: Exits) -> None:
     if run.pool is not None and not process.serves:
         run.pool.note_start(process, started.pid)
     threading.Thread(target=_await_end, args=(run, process, started, exits), daemon=True).start()
+
+
+def _spawn(process: Process, out: BinaryIO) -> Started:
+    """Start a process's command. An interrupt waits until the process is recorded, so that it is stopped too."""
+    with interrupts.deferred():
+        process.started = subprocess.Popen(
+            process.command,
+            cwd=process.directory,
+            env=dict(process.environment),
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,  # only the runner gets Ctrl-C; it stops the others in order
+            preexec_fn=subreaper.die_with_parent,
+        )
+    return process.started
 
 
 def _await_end(run: Run, process: Process, started: Started, exits: Exits) -> None:
