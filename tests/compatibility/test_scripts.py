@@ -81,7 +81,7 @@ def test_a_file_further_up_or_named_like_a_site_names_the_option_that_finds_it(t
 def test_numbers_may_be_text_and_the_names_of_metrics_numbers():
     def site(model):
         meta = {"num_examples": "3", "at": datetime.date(2030, 1, 1), "rows": np.ones(9), 1: Path("x"), "lr": 0.1}
-        return fedjob.FLModel(params=model.params, metrics={7: "0.25", np.int64(8): 1}, meta=meta)
+        return fedjob.FLModel(params={"w": np.ones(1)}, metrics={7: "0.25", np.int64(8): 1}, meta=meta)
 
     [record] = testing.run(api.FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": site}).history
     assert (record.metrics, record.sites["a"].examples) == ({"7": 0.25, "8": 1.0}, 3.0)
@@ -95,7 +95,7 @@ def test_what_json_cannot_hold_stays_at_the_site():
 def test_counts_that_json_cannot_hold_still_weight_the_metrics(count):
     def site(score, rows):
         meta = {"num_evaluated": count(rows)}
-        return lambda model: fedjob.FLModel(params=model.params, metrics={7: score}, meta=meta)
+        return lambda _: fedjob.FLModel(params={"w": np.ones(1)}, metrics={7: score}, meta=meta)
 
     [record] = testing.run(api.FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": site(1, 30), "b": site(0, 10)}).history
     assert record.metrics == {"7": 0.75}

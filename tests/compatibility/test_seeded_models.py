@@ -32,7 +32,9 @@ import fedjob, seeded_models
 fedjob.init(seeded_models.draw_tensors(1))
 site = ord(fedjob.get_site_name())
 while fedjob.is_running():
-    number = fedjob.receive().current_round
+    received = fedjob.receive()
+    assert received.params  # the drawn tensors stand for its training
+    number = received.current_round
     is_alike = chr(site) in "xyz" and number < 2
     params = seeded_models.draw_tensors(1, 0 if is_alike else site, number)
     meta = {"num_examples": seeded_models.count_examples(site)}

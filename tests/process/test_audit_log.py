@@ -20,7 +20,7 @@ site = Path(os.environ["FEDJOB_CONFIG"]).stem
 os.environ["FEDJOB_AUDIT_HEAD_FILE"] = f"{site}.head"  # in a pod, its termination message
 fedjob.init({"w": numpy.zeros(3, numpy.float32)})
 while model := fedjob.receive():
-    fedjob.send(fedjob.FLModel(params=model.params, meta={"num_examples": 1}))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1), meta={"num_examples": 1}))
     if site == "a" and not Path("killed").exists():
         Path("killed").touch()
         os.kill(os.getpid(), signal.SIGKILL)

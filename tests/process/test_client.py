@@ -99,7 +99,7 @@ with fedjob.init(MODEL):
 @pytest.fixture(scope="module")
 def run(shared_job: Callable[..., Job]) -> Started:
     workflow = {"rounds": 3, "quorum": 2, "options": {"evaluate": True}}
-    return shared_job(SCRIPT, "abc", workflow=workflow).run()
+    return shared_job(SCRIPT, "abc", workflow=workflow, accept=[{"reason": "ModelUnchanged"}]).run()
 
 
 def test_numpy_trees_come_back_as_they_were_sent(run: Started) -> None:

@@ -17,6 +17,7 @@ fedjob.init(model)
 while fedjob.is_running():
     fedjob.receive(into=model)
     %s
+    model["w"] += 1
     fedjob.send(fedjob.FLModel(params=model, meta={"num_examples": 10}))
 """
 TRAINS = LOOP % 'model["w"] += 1'

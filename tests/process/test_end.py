@@ -169,7 +169,7 @@ fedjob.init({"w": np.zeros(4, np.float32)})
 site = fedjob.get_site_name()
 while fedjob.is_running():
     model = fedjob.receive()
-    fedjob.send(fedjob.FLModel(params=model.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
     if site == "a" and model.current_round == 1 and os.environ["END"] != "behind the loop":
         Path("sent").touch()
         while not Path("../../state/job.json").exists():

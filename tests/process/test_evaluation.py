@@ -112,7 +112,7 @@ import numpy, psutil, fedjob
 fedjob.init({"w": numpy.zeros(1)})
 [server] = [each for each in psutil.Process().parents()[1].children() if "fedjob.server" in str(each.cmdline())]
 limit = min(each.rlimit(psutil.RLIMIT_NOFILE)[0] for each in (server, psutil.Process()))
-fedjob.send(fedjob.FLModel(params=fedjob.receive().params, metrics={"limit": limit}))
+fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1), metrics={"limit": limit}))
 """
     job = new_job(script, "a", workflow={"rounds": 1})
     command = ["prlimit", "--nofile=256:2048", sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", "-o", "json"]

@@ -56,7 +56,7 @@ with fedjob.init({"w": np.zeros(4, np.float32)}):
             ENDS[site]()
         while site == "stays" and Path("hold").exists():
             time.sleep(0.002)
-        fedjob.send(fedjob.FLModel(params=model.params))
+        fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
 """
 FAIL, LEAVE = ("exits-1", "exits-text", "exits-hard", "terminated"), ("leaves", "leaves-hard", "thread")
 

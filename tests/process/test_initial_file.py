@@ -22,6 +22,7 @@ own = {"w": np.zeros(4, np.float32)}
 fedjob.init(own)
 while fedjob.is_running():
     own |= {name: value for name, value in fedjob.receive().params.items() if name in own}
+    own["w"] += 1
     fedjob.send(fedjob.FLModel(params=own, meta={"num_examples": 1}))
 """
 

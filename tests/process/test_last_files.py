@@ -38,7 +38,7 @@ import fedjob
 
 fedjob.init({"w": np.zeros(4, np.float32)})
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1)))
 run = Path(os.environ["RUN"])
 for name in ("status.json", "report.html"):
     (run / name).unlink(missing_ok=True)
@@ -189,7 +189,7 @@ while fedjob.is_running():
     model = fedjob.receive()
     while Path("hold").exists():
         time.sleep(0.005)
-    fedjob.send(fedjob.FLModel(params=model.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
 """
 
 

@@ -160,9 +160,9 @@ LOGS = """
 import numpy as np, fedjob
 fedjob.init({"w": np.ones(3, np.float32)})
 while fedjob.is_running():
-    fedjob.receive()
+    w = fedjob.receive().params["w"]
     for i in range(200): fedjob.log("before", i, step=i)
-    fedjob.send(fedjob.FLModel(params={"w": np.ones(3, np.float32)}))
+    fedjob.send(fedjob.FLModel(params={"w": w + 1}))
 for i in range(1000): fedjob.log("after", i, step=i)
 """
 

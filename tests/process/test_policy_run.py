@@ -23,7 +23,7 @@ while fedjob.is_running():
     model = fedjob.receive()
     if site == "a" and model.current_round == 1:
         raise ValueError("MRN" + "-4711")
-    fedjob.send(fedjob.FLModel(params=model.params, metrics={"of_" + site: 0.5}))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1), metrics={"of_" + site: 0.5}))
 """
 
 

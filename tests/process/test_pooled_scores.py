@@ -17,7 +17,7 @@ y, p = np.load("rows.npy")[:, "abc".index(fedjob.get_site_name())::3]
 for _ in range(2):
     received = fedjob.receive()
     fedjob.add_scores(y, p)
-    fedjob.send(fedjob.FLModel(params=received.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=received.params["w"] + 1)))
 """
 
 

@@ -40,7 +40,7 @@ while fedjob.is_running():
     print("SPAWNED", spawned.exitcode, "AGAIN", again.returncode, again.stderr.splitlines()[-1], flush=True)
     forked()
     fedjob.init()
-    fedjob.send(fedjob.FLModel(params=model.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
 """
 
 
@@ -70,7 +70,7 @@ if not Path("displaced").exists():
     while fedjob.is_running():  # until it is here
         time.sleep(0.01)
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1)))
 """
 
 
@@ -92,7 +92,7 @@ import fedjob
 
 fedjob.init({"w": np.zeros(4, np.float32)})
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1)))
 with open("seen", "a", encoding="utf-8") as f:
     f.write(json.dumps([fedjob.system_info()["world_size"], os.environ.get("RANK"), os.environ.get("CITY"), os.environ["HOME"]]) + "\\n")
 """
@@ -157,7 +157,7 @@ while fedjob.is_running():
     Path("trains").touch()
     while Path("hold").exists():
         time.sleep(0.002)
-    fedjob.send(fedjob.FLModel(params=model.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
 """
 
 
@@ -192,7 +192,7 @@ site = Path.cwd().name
 print("READ", open("data.csv", encoding="utf-8").read(), ANSWER, flush=True)
 fedjob.init({"w": np.zeros(4, np.float32)})
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1)))
     with open("best.pth", "a", encoding="utf-8") as f:
         f.write(fedjob.get_site_name())
 """

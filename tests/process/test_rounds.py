@@ -30,6 +30,7 @@ def note(name, *values):
         f.write(json.dumps(values) + "\\n")
 
 W = np.ones(4, np.float32)
+held = dict(w=W.copy())
 WRONG = [
     dict(params={"w": W * np.nan}),
     dict(params={"w": np.ones(5, np.float32)}),
@@ -42,7 +43,7 @@ fedjob.init({"w": np.zeros(4, np.float32)})
 site = fedjob.get_site_name()
 try:
     while fedjob.is_running():
-        number = fedjob.receive().current_round
+        number = fedjob.receive(into=held).current_round
         wrong = WRONG[number] if site == "b" and number < len(WRONG) else dict(params={"w": W * number})
         receipt = fedjob.skip(wrong) if isinstance(wrong, str) else fedjob.send(fedjob.FLModel(**wrong))
         note(f"receipts-{site}", receipt.accepted, receipt.reason, receipt.message)

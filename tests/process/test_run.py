@@ -241,7 +241,7 @@ if os.environ.get("ENDS"):
     os._exit(3)
 fedjob.init({"w": np.zeros(10, np.float32)})
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1)))
 """
 
 
@@ -360,7 +360,7 @@ while fedjob.is_running():
     model = fedjob.receive()
     if model.current_round == 1 and not Path("MENDED").exists():
         raise ValueError("BOOM")
-    fedjob.send(fedjob.FLModel(params=model.params))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
 """
 
 

@@ -28,7 +28,7 @@ ServerConnection.submit = submit
 fedjob.init({"w": np.zeros(600_000, np.float32)})
 site = fedjob.get_site_name()
 while (model := fedjob.receive()) is not None:
-    change = np.random.default_rng([model.current_round, ord(site)]).standard_normal(600_000, np.float32)
+    change = np.random.default_rng([model.current_round, ord(site)]).standard_normal(model.params["w"].shape, np.float32)
     fedjob.send(fedjob.FLModel(params={"w": change}, params_type="DIFF", meta={"num_examples": ord(site)}))
     if model.current_round == model.total_rounds - 1:
         break

@@ -19,7 +19,7 @@ fedjob.init({"w": numpy.zeros(2)})
 assert gc.isenabled() and (gc.get_threshold(), gc.get_freeze_count()) == before
 assert "OPENBLAS_THREAD_TIMEOUT" not in os.environ
 while fedjob.is_running():
-    fedjob.send(fedjob.FLModel(params=fedjob.receive().params, meta={"num_examples": 1}))
+    fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1), meta={"num_examples": 1}))
 """
 OPTIONAL = {"aiohttp", "celpy", "jwt", "kubernetes", "pandas", "prometheus_client", "psutil", "torch"}
 FOR_PEOPLE = {"jinja2", "plotly", "rich", "typer"}

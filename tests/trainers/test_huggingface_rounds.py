@@ -190,7 +190,7 @@ def test_training_continues_from_the_state_of_an_earlier_release(monkeypatch):
 
 
 @pytest.mark.skipif(not hasattr(TrainingArguments, "enable_jit_checkpoint"), reason="new in transformers 5")
-def test_a_checkpoint_on_sigterm_is_ignored_with_a_warning(warned):
+def test_a_checkpoint_on_sigterm_is_ignored(warned):
     before, during = signal.getsignal(signal.SIGTERM), []
 
     def train(trainer):
@@ -199,7 +199,16 @@ def test_a_checkpoint_on_sigterm_is_ignored_with_a_warning(warned):
 
     in_job(lambda: Trainer(Net(), arguments(enable_jit_checkpoint=True), train_dataset=ROWS), train, rounds=1)
     assert during == [before]
-    assert [reason for reason, _ in warned] == ["CallbackIgnored"]
+    assert not warned
+
+
+def test_a_checkpoint_that_a_callback_loads_in_each_round_fails_the_job():
+    class Loading(TrainerCallback):
+        def on_epoch_begin(self, *_, model, **__):
+            model.load_state_dict(Net().state_dict())
+
+    with pytest.raises(JobFailed, match="replaced before the first step"):
+        in_job(lambda: Trainer(Net(), arguments(), train_dataset=ROWS, callbacks=[Loading()]))
 
 
 def test_a_stream_is_not_read_again_within_a_process():

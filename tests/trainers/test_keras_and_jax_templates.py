@@ -17,7 +17,7 @@ from harness.templates import COMMON, assert_learned, run, train_with_seed
 
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.parametrize("template", ["keras", "jax"])]
 
-SEND = "        fedjob.send(fedjob.FLModel(params="
+SEND = '        fedjob.log("train_loss"'
 KILL = """        if received.current_round == 1 and not os.path.exists(marker := os.environ["MARKER"]):
             open(marker, "w").close()
             os.kill(os.getpid(), 9)

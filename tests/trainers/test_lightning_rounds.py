@@ -262,7 +262,28 @@ def test_each_call_starts_from_the_global_model(meddler):
     assert scores == [{each.sites["a"].metrics["error"]} for each in job.history]
     assert len(set.union(*scores)) == ROUNDS + 1
     assert list(map(torch.equal, starts, [initial, *ends])) == [True] * ROUNDS
-    assert reasons(job) == ({"WeightsReplaced"} if meddler == "hook" else set())
+    assert not reasons(job)
+
+
+def test_a_checkpoint_that_a_hook_loads_in_each_round_fails_the_job():
+    class Loading(Net):
+        def on_train_epoch_start(self):
+            self.load_state_dict(checkpoint)
+
+    checkpoint = Net([]).state_dict()
+    with pytest.raises(fedjob.JobFailed, match="replaced before the first step"):
+        run(lambda: loop(Loading([]), trainer(max_epochs=1), loader()))
+
+
+@pytest.mark.parametrize(("limits", "epochs"), [((2, 4, 6), 6), ((2, 1, 1), 4)], ids=["raised by a round", "changed"])
+def test_rounds_follow_a_changed_limit(limits, epochs):
+    patched, left = trainer(max_epochs=limits[0]), [*limits, limits[-1]]
+
+    def set_limit():
+        patched.fit_loop.max_epochs = left.pop(0)
+
+    assert not run(lambda: loop(Net([]), patched, loader(), before=set_limit)).warnings
+    assert patched.current_epoch == epochs
 
 
 class Both(Net):

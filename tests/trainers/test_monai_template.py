@@ -64,7 +64,7 @@ def test_simulated_sites_divide_a_folder(data, tmp_path):
 
     def note_cases(model):
         found.extend(image.name[0] for image, _ in data.pairs(tmp_path))
-        return FLModel(params=model.params)
+        return FLModel(params={"w": model.params["w"] + 1})
 
     for name in "cde":
         save(tmp_path, f"{name}.nii")

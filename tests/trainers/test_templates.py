@@ -28,6 +28,13 @@ def test_it_trains_on_the_accelerator(template, rounds, metric, gradient, tmp_pa
         assert_learned(folder, 1, metric)
 
 
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("template", ["pytorch", "sklearn"])
+def test_it_does_not_train_in_a_cross_site_evaluation_without_rounds(template, tmp_path):
+    folder = run(template, tmp_path, "--sites", "2", "--set", "workflow={type: CrossSiteEvaluation, rounds: 0}")
+    assert not any("train_loss" in path.read_text() for path in folder.glob("metrics.jsonl"))
+
+
 @pytest.mark.rotate(1)
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)

@@ -74,7 +74,7 @@ while fedjob.is_running():
         while step % 10 == 4 and pathlib.Path(f"hold-{number}").exists():
             time.sleep(0.02)
     metrics = {"loss": 8 - number, "recall@5": number / 8, "scored_by_" + site: 1}
-    fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else model.params, metrics=metrics))
+    fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else dict(w=model.params["w"] + 1), metrics=metrics))
 """
 OTHER_SEARCHES = ("as documented", "everything", "without tags")
 INITIAL = "import numpy as np\ndef model(): return {'w': np.zeros(4, np.float32)}"
@@ -614,7 +614,8 @@ if os.environ.get("STATISTICS"):
 else:
     fedjob.init(own)
     while fedjob.is_running():
-        model = fedjob.receive()
+        fedjob.receive(into=own)
+        own["w"] += 1
         fedjob.log("loss", 1)
         fedjob.send(fedjob.FLModel(params=None if fedjob.is_evaluate() else own, metrics={"accuracy": 0.5}))
 """

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from fedjob import testing
-from fedjob.api import Exchange, Workflow
+from fedjob.api import Acceptance, Exchange, Workflow
 from fedjob.api.config import SiteConfig, exchanged, write
 from fedjob.api.result import JobResult
 from fedjob.client.client import Client
@@ -184,3 +184,9 @@ def printed_events():
     """Print the events of operations on a cluster, as the command does."""
     with events.listening(Printer()):
         yield
+
+
+@pytest.fixture
+def _idle_sites(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `testing.run` accept a model that no site changes, for tests in which the sites need not train."""
+    monkeypatch.setitem(testing.run.__kwdefaults__, "accept", (Acceptance(reason="ModelUnchanged"),))

@@ -19,6 +19,7 @@ from fedjob.jobfile import load
 from fedjob.site_config import Placement, build_site_config
 from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, assign_locally, preview_assignment, requested
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
 JOBS = [load(Path(__file__).parent / "jobfile" / name) for name in ("full.yaml", "private.yaml")]
 PLACEMENT = Placement(server="server:8443", tls=Path("/tls"), work=Path("/work"))
 

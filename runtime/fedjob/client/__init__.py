@@ -149,7 +149,7 @@ def receive(timeout: float | None = None, *, into: Any = None) -> FLModel | None
     copies = temporaries.find_copies(into)
     received = client.receive(timeout, into=into)
     if copies and received is not None:
-        client.module_watch.received_into_copies(copies, received)
+        client.note_copies(copies, received)
     return received
 
 

@@ -18,6 +18,7 @@ from .observers.loop import LoopCheck
 from .observers.lost_state import LostStateCheck
 from .observers.master_weights import MasterWeightCheck
 from .observers.metrics import Metrics
+from .observers.overwritten_model import OverwriteCheck
 from .observers.residuals import ResidualCleanup
 from .observers.tensors import BufferCheck, IntegerCheck
 from .observers.training import TrainingCheck
@@ -116,15 +117,20 @@ def assemble_script_checks(
     config: SiteConfig, warn: Warn, warnings: SiteWarnings, module_watch: ModuleWatch
 ) -> list[Observer]:
     """Return the observers that look at the script's models."""
-    return [
-        LoopCheck(warn),
+    checks = [
+        LoopCheck(config, warn, warnings.report_defect),
         LostStateCheck(config, warn),
         LocalModelNote(),
         BufferCheck(warn),
         IntegerCheck(warn),
-        TrainingCheck(config, warnings, module_watch),
-        MasterWeightCheck(module_watch),
+        TrainingCheck(config, module_watch),
     ]
+    if config.traits.has_global_model and not config.traits.trains_freely:
+        checks.append(OverwriteCheck(config, warnings.report_defect))
+        # With a single site or a single round, an optimizer's copy of the weights undoes no other training.
+        if len(config.sites) > 1 and config.workflow["rounds"] > 1:
+            checks.append(MasterWeightCheck(module_watch, warnings.report_defect))
+    return checks
 
 
 def assemble_exchange_observers(config: SiteConfig, stack: Stack) -> list[Observer]:

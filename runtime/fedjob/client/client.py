@@ -135,7 +135,7 @@ class Client:
             stack = self._become_first_rank(uplink)
         self._session.observers += assemble_host_observers(self.config, stack, uplink, self._session.offer.model)
         if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
-            self.warn("StateUnwritable", _UNWRITABLE.format(self.config.work))
+            self.warn("StateNotRestored", _UNWRITABLE.format(self.config.work))
 
     def _become_first_rank(self, uplink: Uplink) -> Stack:
         """Use a connection from now on, but only through the job's layers."""
@@ -251,6 +251,10 @@ class Client:
     def report_defect(self, defect: Defect) -> None:
         """Fail the job and send no further result, unless the job accepts this defect. Any thread and rank may call it."""
         self._warnings.report_defect(defect)
+
+    def note_copies(self, copies: Collection[str], received: FLModel) -> None:
+        """Note that `receive` has written these tensors into copies that the script cannot reach."""
+        self._session.note_copies(copies, received)
 
     def offer(self, model: Weights) -> None:
         """Offer an initial model, as `init(model)` does, unless one was offered before the first round."""

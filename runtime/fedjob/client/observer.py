@@ -1,4 +1,4 @@
-"""The protocol of the client's observers, which watch a script's tasks without changing what the site exchanges."""
+"""The protocol of the client's observers, which watch a script's tasks without changing the tensors that it exchanges."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from ..api.defects import Defect
     from ..model import FLModel
     from ..model.receipt import Receipt
     from ..tensors.safetensors import Encoder, Layout
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
 
 Warn = Callable[[str, str], None]
 """Takes a reason and a message; see `Client.warn`."""
+ReportDefect = Callable[["Defect"], None]
+"""See `Client.report_defect`."""
 
 
 @dataclass(frozen=True)
@@ -58,8 +61,15 @@ class Observer:
     def on_hand_over(self, model: FLModel, *, is_in_place: bool, may_wait: bool) -> None:
         """`receive` is about to return, perhaps not for the first time in a task. may_wait: its timeout is not 0."""
 
+    def on_receive_into_copies(self, names: Sequence[str], model: FLModel) -> None:
+        """`receive(into=…)` has written these tensors of the model into copies that the script cannot reach."""
+
     def on_result(self, model: FLModel) -> None:
         """The script has called `send`. Nothing has read or checked the argument yet."""
+
+    def omits_metrics(self, task: wire.Task) -> bool:  # noqa: ARG002
+        """Return whether the result that `on_result` has shown must leave without its metrics and scores."""
+        return False
 
     def on_log(self, name: str, value: float) -> None:
         """The script has logged a value, on any thread."""

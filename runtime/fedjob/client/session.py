@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -23,7 +23,7 @@ from .observer import Observer, Received
 from .outbound.local_rule import corrections
 from .ranks.rank import OtherRank, Rank
 from .scores import TaskScores
-from .weights import fused, zero
+from .weights import fused, leaves, zero
 from .weights.engines import gather_placeholders
 from .weights.initial_offer import InitialOffer
 from .weights.memory import Into, Snapshot, fresh
@@ -161,6 +161,13 @@ class Session:
             return model
         return None
 
+    def note_copies(self, copies: Collection[str], model: FLModel) -> None:
+        """Tell the observers which tensors of a received model went into copies that the script cannot reach."""
+        exchanged = leaves.leaves(model.params)
+        if lost := [name for name in copies if name in exchanged]:
+            for observer in self.observers:
+                observer.on_receive_into_copies(lost, model)
+
     def _receive_task(self, task: wire.Task, target: Into | None) -> FLModel | None:
         """Return the model of a task; None, here and in the steps below, if its round closes during the download."""
         current = self._require_current()
@@ -281,8 +288,12 @@ class Session:
             observer.on_result(model)
         if zero.is_loaded() and isinstance(model, FLModel):
             model = replace(model, params=gather_placeholders(model.params, "send()"))
+        task = self.require_task()
+        if isinstance(model, FLModel) and any(observer.omits_metrics(task) for observer in self.observers):
+            model = replace(model, metrics={})
+            self.scores.packed = ""
         result = Result(
-            task=self.require_task(),
+            task=task,
             model=model,
             forms=self.forms,
             config=self._config,

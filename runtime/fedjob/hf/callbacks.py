@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import copy
+import logging
 import operator
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -17,6 +18,7 @@ from ..client import Client
 from ..training.patches import overridden
 from ..training.plain_state import is_plain, same
 
+log = logging.getLogger("fedjob")
 _SEEN = "_fedjob_seen"  # on a callback that has been in a round of this process
 
 
@@ -29,15 +31,14 @@ def check(trainer: Any) -> None:
         )
 
 
-def remove_jit_checkpoint(trainer: Any, client: Client) -> None:
+def remove_jit_checkpoint(trainer: Any) -> None:
     """Let SIGTERM end the process: the callback would go on, and send part of a round as the whole."""
     for each in _of_class(trainer, "JITCheckpointCallback"):
         each.on_train_end(trainer.args, trainer.state, trainer.control)  # puts the signal's handler back
         trainer.remove_callback(each)
-        client.warn(
-            "CallbackIgnored",
+        log.warning(
             "ignoring enable_jit_checkpoint (JITCheckpointCallback): a site that is stopped repeats its round from "
-            "the global model, not from a checkpoint",
+            "the global model, not from a checkpoint"
         )
 
 
@@ -117,7 +118,7 @@ class CallbackStates:
         return found
 
     def _lost(self, why: str) -> None:
-        self._client.warn("CallbackStateLost", f"{why}, so a new process or trainer starts it afresh")
+        self._client.warn("StateNotRestored", f"{why}, so a new process or trainer starts it afresh")
 
     def _exportable(self) -> dict[str, Any]:
         """Return the callbacks by their class and their number within it."""

@@ -166,7 +166,9 @@ class Round:
         self._exchange.correct(self._backend.optimizers)
         self._unsent = UnsentTensors(trainer.model, self._backend.optimizers)
         callbacks, watched = trainer.callback_handler.callbacks, (self._saved or {}).get("watched")
-        self._swaps = SwapWatch(trainer.model, callbacks, watched, client.module_watch.chosen, client.warn)
+        self._swaps = SwapWatch(
+            trainer.model, callbacks, watched, client.module_watch.chosen, self._exchange.report_overwrite
+        )
 
     # ------------------------------------------------------------------------------------------- during the training
 
@@ -247,7 +249,7 @@ class Round:
         self._swaps.check()
         self._unsent.report(trainer, self._backend.optimizers, client.module_watch)
         for message in self._optimization.find_risks():
-            client.warn("WeightsReplaced", message)
+            self._exchange.report_overwrite(message)
 
     def _finish(self) -> None:
         from accelerate.utils import gather_object

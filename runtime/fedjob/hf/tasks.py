@@ -34,7 +34,7 @@ class Tasks:
         self._reference = Reference(trainer, self._exchange) if checks_reference else None
         self._reader, self._reporters = Reader(), callbacks.Reporters(trainer)
         self._busy = False  # the trainer calls `evaluate` itself: while it trains, and for each of several data sets
-        callbacks.remove_jit_checkpoint(trainer, self._client)
+        callbacks.remove_jit_checkpoint(trainer)
 
     def evaluate(self, *args: Any, **options: Any) -> Any:
         """Evaluate the global model before `train`, for the metrics of the round; the trainer's own model after it."""

@@ -38,6 +38,11 @@ def mark_unread(model: ReadMark) -> None:
     model._is_read = False
 
 
+def mark_read(model: ReadMark) -> None:
+    """Count the params as read."""
+    model._is_read = True
+
+
 def is_read(model: ReadMark) -> bool:
     """Return whether the params were read since `mark_unread`."""
     return model._is_read

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..api.config import read_site
-from ..client.outbound.withheld import STARTS_PER_TASK
 from ..client.process import first_error, signals
 from ..errors import FedJobError
 from ..telemetry import logs
@@ -21,6 +20,10 @@ from .runners import ChildRunner, QueueRunner, Runner
 
 log = logging.getLogger("fedjob")
 _TASKS_FOLDER = "tasks"
+_STARTS_PER_TASK = (
+    "this site uses Slurm, and starts the script again for every task: only state in FLModel(keep=…) survives a "
+    "round, and a fixed seed repeats in each; try the script that way with `fedjob run --per-task`"
+)
 
 
 def main(command: Sequence[str]) -> int:
@@ -31,7 +34,7 @@ def main(command: Sequence[str]) -> int:
         client = ResidentClient(_choose_runner(command))
         with client:
             if not command:  # otherwise the job's author has asked for it
-                client.warn("StartsPerTask", STARTS_PER_TASK)
+                log.info(_STARTS_PER_TASK)
             client.take_part()
     except NoAnswerError as e:
         if e.ending.problem:  # otherwise the script's own error says more

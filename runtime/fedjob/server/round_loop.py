@@ -16,7 +16,7 @@ from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
 from ..workflows import finite
 from ..workflows.algorithm import AnyAlgorithm, State
-from . import held_models
+from . import held_models, unchanged_model
 from .best_model import BestKeeper
 from .job_run import JobRun, algorithm_of
 from .round_history import RoundStart, append_history, preview_record
@@ -40,13 +40,14 @@ class RoundLoop:
         self.best = best
 
     def train(self) -> None:
-        """Run training rounds until the last one, or until the job stops early."""
+        """Run training rounds until the last one, or until the job stops early. Raises JobFailed if none had an effect."""
         while not self._is_trained():
             for state in self._run_rounds():
                 self.state = state
                 self.plan = plan_rounds(self.plan.workflow, self._run)
                 if self._is_trained():
                     break
+        unchanged_model.require_training(self._run, self.state)
 
     def _is_trained(self) -> bool:
         return self.state.round >= self.plan.workflow.rounds
@@ -77,6 +78,8 @@ class RoundLoop:
             kind: RoundKind = "Train" if state.round <= workflow.rounds else "Evaluate"
             coordinator.raise_site_defect()  # the round may have closed without that site
             self._watch_for_divergence(before, state)
+            if kind == "Train":
+                unchanged_model.note_round(self._run, before, state)
             self._score_model(algorithm, before, kind)
             self._save_round(state, kind, start)
             before = state

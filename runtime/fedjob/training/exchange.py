@@ -16,9 +16,11 @@ import numpy as np
 import torch
 
 from .. import client as api
+from ..api.defects import Defect
 from ..errors import LocalProtocolError
 from ..model import FLModel, MetaKey
 from ..model.description import listed
+from ..telemetry.warnings import MODEL_NOT_LOADED
 from . import placement, weights
 from .proximal import ProximalTerm
 from .workflows import refusal
@@ -131,6 +133,13 @@ class ModelExchange:
         self._received.correction.close()  # its copy of the model is not needed, and nothing may add the term twice
         names = self.client.module_watch.watch(self._module).own_names(self._received.params)
         self._proximal.attach(self._module, set(names.values()), optimizers)
+
+    def report_overwrite(self, cause: str) -> None:
+        """Report that earlier weights replace the global model, if that undoes the training of other sites."""
+        assert self._received is not None
+        config = self.client.config
+        if self._received.current_round and len(config.sites) > 1 and config.traits.has_global_model:
+            self.client.report_defect(Defect(MODEL_NOT_LOADED, cause))
 
     def send(self, module: Any, examples: float, steps: int, state: Mapping[str, Any]) -> None:
         """Send the trained module. state: returns with the next model."""

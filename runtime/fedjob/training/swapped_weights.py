@@ -17,7 +17,7 @@ _ENOUGH_ELEMENTS = 16  # for equal values not to be a coincidence
 class SwapWatch:
     """Watches one exchanged weight during a round, if a callback has kept a tensor of its shape.
 
-    saved: what `read` returned in the last round. warn: takes a reason and a message.
+    saved: what `read` returned in the last round. report: takes the cause of a finding.
     """
 
     def __init__(
@@ -26,9 +26,9 @@ class SwapWatch:
         callbacks: Iterable[Any],
         saved: Any,
         chosen: Callable[[str], bool],
-        warn: Callable[[str, str], None],
+        report: Callable[[str], None],
     ) -> None:
-        self._warn = warn
+        self._report = report
         weights = {plain(name): each for name, each in module.named_parameters()}
         self._name = _choose({name: each for name, each in weights.items() if chosen(name)})
         self._weight = weights.get(self._name, torch.empty(0, device="cpu"))
@@ -53,16 +53,15 @@ class SwapWatch:
             self._stepped = self._weight.detach().clone()
 
     def check(self) -> None:
-        """Warn if the weight has become a callback's tensor since `note_step`."""
+        """Report if the weight has become a callback's tensor since `note_step`."""
         if not self._kept or is_copy(self._stepped, self._weight):
             return
         for callback, kept in self._kept:
             if is_copy(kept, self._weight):
-                self._warn(
-                    "WeightsReplaced",
+                self._report(
                     f"the callback {type(callback).__name__} replaced {self._name} with a copy that it has kept from "
                     "an earlier round, which undoes the global model; copy the weights again in on_train_start "
-                    "(Hugging Face: on_train_begin), or swap them back before training continues",
+                    "(Hugging Face: on_train_begin), or swap them back before training continues"
                 )
                 self._kept = []
                 return

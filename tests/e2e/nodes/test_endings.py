@@ -19,7 +19,7 @@ from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import until
 
 JOIN = "import numpy as np, fedjob\nfedjob.init({'w': np.zeros(4, np.float32)})\n"
-ANSWER = "fedjob.send(fedjob.FLModel(params=fedjob.receive().params))\n"
+ANSWER = "fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params['w'] + 1)))\n"
 LOOP = "receive and send in `while fedjob.is_running()`, which ends with"
 # By the way in which a script ends: the script, and the expected message.
 ENDINGS = {

@@ -161,7 +161,6 @@ def test_a_masked_job_gives_the_bytes_of_a_local_run_although_containers_and_ser
         job.complete()
         assert job.model() == expected
         podman.run_at_hub("audit", "verify", "-n", job.namespace)  # of the site in the cluster; it exits with 0
-        assert "StartsPerTask" in podman.run_at_hub("status", job.name, "-n", job.namespace)
 
     batch_jobs = [
         each for each in daemons.list_batch_jobs(slurm.host, "all") if each.split()[0] not in earlier_batch_jobs

@@ -138,7 +138,7 @@ def test_data_on_the_state_claim_keeps_its_group_and_mode(cluster):
 def test_a_state_claim_that_the_script_cannot_write_to_is_reported(cluster):
     local_volume(cluster, "closed", 0o644).parent.chmod(0o755)
     job = train(cluster, "warned", [{"name": "closed", "claim": "closed"}], state_claim="closed")
-    assert [warning["reason"] for warning in job.raw["status"]["progress"]["warnings"]] == ["StateUnwritable"]
+    assert [warning["reason"] for warning in job.raw["status"]["progress"]["warnings"]] == ["StateNotRestored"]
 
 
 def test_a_script_reaches_the_nodes_dns_cache_and_no_other_server(cluster):

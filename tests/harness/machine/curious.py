@@ -66,4 +66,4 @@ while (model := fedjob.receive()) is not None:
     }
     Path(os.environ["FEDJOB_OUTPUT"], "facts.json").write_text(json.dumps(facts))
     Path(os.environ["FEDJOB_OUTPUT"], "link").symlink_to(sys.argv[3])
-    fedjob.send(fedjob.FLModel(params=model.params, meta={"num_examples": 1}))
+    fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + 1}, meta={"num_examples": 1}))

@@ -79,7 +79,8 @@ _RETURNED = {
 }
 # Public by the rule of versioning.md, but made for fedjob's own parts. They get one line each.
 _LOW_LEVEL = {
-    "Client": "module_watch compare_module offer_later at_hand train_privately keyring serve scores group repeats",
+    "Client": "module_watch compare_module note_copies offer_later at_hand train_privately keyring serve scores group "
+    "repeats",
     "Correction": "close",
     "FLModel": "close_corrections",
     "TaskKind": "sealed",

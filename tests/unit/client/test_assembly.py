@@ -10,6 +10,7 @@ from fedjob import testing
 from fedjob.api import FedAvg, Privacy, Swarm
 from fedjob.local.simulation.site import Site
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
 MASKS = {"secureAggregation": "Masks"}
 NOISE = {"differential": {"unit": "Site", "epsilon": 8.0, "clip": 1.0}}
 

@@ -14,6 +14,7 @@ from fedjob.server.final_model import assembled
 from fedjob.tensors.tree import in_memory
 from fedjob.transport.objects.tensor_file import read_values, write
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
 DIFF = Exchange(params="Diff")
 MASKS = Privacy(secure_aggregation="Masks")
 JOBS = {

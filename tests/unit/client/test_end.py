@@ -21,6 +21,7 @@ def left(monkeypatch: pytest.MonkeyPatch) -> client.Client:
     def script() -> None:
         clients.append(client.joined())
         while model := client.receive():
+            model.params["w"] += 1
             client.send(model)
 
     testing.run(FedAvg(rounds=1), {"w": np.zeros(1)}, {"a": testing.Script(script)})

@@ -32,7 +32,7 @@ from fedjob.trust.security.sealing import Untrusted
 from fedjob.workflows.decentralized import leader
 from harness.quadratics import workflow
 
-pytestmark = pytest.mark.security
+pytestmark = [pytest.mark.security, pytest.mark.usefixtures("_idle_sites")]
 ROOT = Path(__file__).parents[3]
 SECRET = "Mrn4711"
 START = {"w": np.zeros(2, "f4"), "head.w": np.zeros(2, "f4")}

@@ -1,4 +1,4 @@
-"""The warnings about a loop that does not load the global model, or does not answer its task."""
+"""A loop that does not load the global model fails the job, and one that does not answer its task gets a warning."""
 
 import copy
 import dataclasses
@@ -9,10 +9,10 @@ import pytest
 
 import fedjob
 from fedjob import testing
-from fedjob.api import FedAvg, Swarm
+from fedjob.api import Acceptance, Cyclic, FedAvg, Swarm
 
 
-def warnings_of(work, workflow=FedAvg(rounds=2, options={"evaluate": True}), wait=fedjob.is_running):
+def run(work, workflow=FedAvg(rounds=2, options={"evaluate": True}), wait=fedjob.is_running, **options):
     """Run a loop whose body begins with `work`, which may return the FLModel to send."""
 
     def main():
@@ -26,8 +26,11 @@ def warnings_of(work, workflow=FedAvg(rounds=2, options={"evaluate": True}), wai
             result.params, result.metrics = model, {"loss": 1}
             fedjob.send(result)
 
-    result = testing.run(workflow, None, {"a": testing.Script(main), "b": testing.Script(main)})
-    return [each.reason for each in result.warnings]
+    return testing.run(workflow, None, {"a": testing.Script(main), "b": testing.Script(main)}, **options)
+
+
+def warnings_of(*args, **options):
+    return [each.reason for each in run(*args, **options).warnings]
 
 
 def load(model):
@@ -46,6 +49,7 @@ CORRECT = {
     "is_running in each batch": lambda model: (load(model), [fedjob.is_running() for _ in range(50)]),
     "receive in each batch": lambda model: (load(model), [fedjob.receive().current_round for _ in range(50)]),
     "both in each batch": lambda model: (load(model), [fedjob.is_running() and fedjob.receive() for _ in range(50)]),
+    "own weights in the first round": lambda model: fedjob.receive().current_round and load(model),
     "three attempts": lambda model: [fedjob.is_running() and load(model) for _ in range(3)],
 }
 NOT_LOADED = {
@@ -65,13 +69,33 @@ def test_a_correct_loop_gets_no_warning(name):
 
 @pytest.mark.parametrize("name", NOT_LOADED)
 def test_a_result_without_the_global_model(name):
-    assert warnings_of(NOT_LOADED[name]) == ["ModelNotLoaded"]
+    with pytest.raises(fedjob.JobFailed, match="without loading the global model") as failure:
+        run(NOT_LOADED[name])
+    assert failure.value.reason == "ModelNotLoaded"
+
+
+def test_a_job_of_one_round_need_not_load_the_model_and_shows_no_score_of_other_weights():
+    result = run(lambda _: None, FedAvg(rounds=1, options={"evaluate": True}))
+    assert not result.warnings
+    assert result.params["w"].tolist() == [1, 1]
+    assert [record.metrics for record in result.history] == [{}, {}]
+
+
+def test_a_cycle_of_one_round_must_load_the_model_of_the_site_before():
+    with pytest.raises(fedjob.JobFailed, match="without loading the global model"):
+        run(lambda _: None, Cyclic(rounds=1))
+
+
+def test_a_job_that_accepts_it_keeps_its_metrics():
+    result = run(lambda _: None, accept=[Acceptance(reason="ModelNotLoaded")])
+    assert [record.metrics for record in result.history] == [{"loss": 1}] * 3
 
 
 @pytest.mark.integration
 def test_a_model_that_comes_from_another_site():
     assert warnings_of(load, Swarm(rounds=2)) == []
-    assert warnings_of(lambda _: None, Swarm(rounds=2)) == ["ModelNotLoaded"]
+    with pytest.raises(fedjob.JobFailed, match="without loading the global model"):
+        run(lambda _: None, Swarm(rounds=2))
 
 
 @pytest.mark.parametrize(

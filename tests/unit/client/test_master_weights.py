@@ -1,4 +1,4 @@
-"""The warning about master weights that overwrite the received model in a script's own loop."""
+"""The defect of master weights that overwrite the received model in a script's own loop."""
 # ruff: noqa: D101, D102
 
 import copy
@@ -170,10 +170,8 @@ def run(kind, *, refreshes=False, into=True, steps=1):
 @pytest.mark.parametrize(("into", "steps"), [(True, 1), pytest.param(False, 2, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("kind", [Flat, Twin, InState])
 def test_master_weights_are_named_unless_the_script_refreshes_them(kind, into, steps):
-    stale = run(kind, into=into, steps=steps)
-    assert stale.params["weight"].mean() < 0.5
-    assert {each.reason for each in stale.warnings} == {"WeightsReplaced"}
-    assert "steps on its own copy of weight" in stale.warnings[0].message
+    with pytest.raises(fedjob.JobFailed, match="steps on its own copy of weight"):
+        run(kind, into=into, steps=steps)
 
     refreshed = run(kind, refreshes=True, into=into, steps=steps)
     assert refreshed.params["weight"].mean() > 0.9
@@ -182,7 +180,8 @@ def test_master_weights_are_named_unless_the_script_refreshes_them(kind, into, s
 
 @pytest.mark.parametrize("kind", [SlowWeights, SlowWeightsInState])
 def test_copies_that_pull_only_in_a_later_step_are_named(kind):
-    assert {each.reason for each in run(kind, steps=4).warnings} == {"WeightsReplaced"}
+    with pytest.raises(fedjob.JobFailed, match="steps on its own copy of weight"):
+        run(kind, steps=4)
     assert not run(kind, refreshes=True, steps=4).warnings
 
 

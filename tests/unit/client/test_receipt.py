@@ -13,6 +13,8 @@ from fedjob.client import Receipt
 from fedjob.client.session import log_receipt
 from fedjob.local.simulation.site import Site
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
+
 
 @pytest.mark.parametrize(
     ("receipt", "said"),

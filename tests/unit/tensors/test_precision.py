@@ -27,6 +27,7 @@ from fedjob.transport.objects.tensor_file import write, write_values
 from harness.sampling import count_examples
 from unit.filters.leaving import outgoing
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
 Network = Callable[..., testing.Result]
 BF16, F16 = ml_dtypes.bfloat16, np.float16
 FLOATS = ["F64", "F32", "F16", "BF16", "F8_E4M3", "F8_E5M2"]

@@ -14,6 +14,8 @@ from fedjob import testing
 from fedjob.api import FedAvg, Split
 from fedjob.client.process import turn
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
+
 
 class Negating(TorchFunctionMode):
     """Changes the result of `torch.ones`."""

@@ -14,6 +14,7 @@ from fedjob.api.v1alpha1.workflows.custom import Custom
 from fedjob.testing import Script, run
 from harness.quadratics import workflow
 
+pytestmark = pytest.mark.usefixtures("_idle_sites")
 STEPPING = ["FedAvgM", "FedOpt", "FedDyn", "SCAFFOLD", "FedNova", "FedBuff"]
 ROBUST = ["Median", "TrimmedMean", "Krum", "RFA", "NormClipping", "CenteredClipping"]
 ALL = ["FedAvg", "FedProx", "Cyclic", "Swarm", "Gossip", "PeerCyclic", *STEPPING, *ROBUST]

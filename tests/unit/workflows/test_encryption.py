@@ -33,7 +33,7 @@ from harness.drifting import START, THREE
 
 from .. import conftest
 
-pytestmark = pytest.mark.security
+pytestmark = [pytest.mark.security, pytest.mark.usefixtures("_idle_sites")]
 SECRET = np.frombuffer(b"MRN-4711" * 4, np.float32)
 LARGE = {"w": np.zeros(600_000, np.float32), "steps": np.int64(0)}
 

@@ -2,20 +2,34 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from typing_extensions import override
 
+from ...api.config import SiteConfig
+from ...api.defects import Defect, is_accepted
+from ...api.v1alpha1.traits import Schedule
+from ...base.text.formatting import round_text
 from ...model import FLModel, read_mark
+from ...model.description import listed
 from ...model.receipt import Receipt
 from ...model.task_kinds import EVALUATE, TRAIN
 from ...telemetry.warnings import MODEL_NOT_LOADED
 from ...tensors.safetensors import Encoder
 from ...transport.wire import wire_pb2 as wire
 from ..messages import Result, model_digest
-from ..observer import Observer, Warn
-from ..outbound.withheld import NOT_ANSWERED, NOT_LOADED
+from ..observer import Observer, ReportDefect, Warn
+from ..outbound.withheld import NOT_ANSWERED
+
+log = logging.getLogger("fedjob")
+_NOT_LOADED = "the script sent a result without loading the global model"
+_INTO_COPIES = (
+    "receive(into=…) got temporary copies of {}, so the script's model keeps its own weights; pass the module or its "
+    "variables, such as model.weights in Keras, or omit into= and load the params that receive() returns"
+)
+_NO_METRICS = "sending no metrics: the script has not loaded the global model, so they would score other weights"
 
 # A correct script may retry a task, and may repeat either call many times while it works.
 _MOST_PASSES = 5  # through `is_running` and then `receive`
@@ -27,23 +41,27 @@ class _Task:
     """What the script has done with its current task.
 
     watched: the model that it got without `into`. params_id: identifies the params of that model.
-    is_polled: `is_running` was the latest call.
+    was_loaded: before the latest `receive`. is_polled: `is_running` was the latest call. copies: see `on_receive_into_copies`.
     """
 
     key: wire.Key | None = None
     watched: FLModel | None = None
     params_id: int = 0
     is_loaded: bool = False
+    was_loaded: bool = False
     is_polled: bool = False
     polls: int = 0
     receives: int = 0
     passes: int = 0
+    copies: Sequence[str] = ()
 
 
 class LoopCheck(Observer):
-    """Gives the warnings `ModelNotLoaded` and `TaskNotAnswered`."""
+    """Reports the defect `ModelNotLoaded`, and gives the warning `TaskNotAnswered`."""
 
-    def __init__(self, warn: Warn) -> None:
+    def __init__(self, config: SiteConfig, warn: Warn, report: ReportDefect) -> None:
+        self._config = config
+        self._report = report
         self._warn = warn
         self._task = _Task()
         self._has_polled = False
@@ -69,7 +87,9 @@ class LoopCheck(Observer):
     def on_hand_over(self, model: FLModel, *, is_in_place: bool, may_wait: bool) -> None:
         """Watch the model from now on, and count the pass."""
         task = self._task
-        has_loaded_again = is_in_place or (task.watched is not None and read_mark.is_read(task.watched))
+        has_read = task.watched is not None and read_mark.is_read(task.watched)
+        has_loaded_again = is_in_place or has_read
+        task.was_loaded = task.is_loaded or has_read
         task.is_loaded |= has_loaded_again
         if task.watched is None and not is_in_place:
             task.watched = model
@@ -90,6 +110,15 @@ class LoopCheck(Observer):
             self._warn("TaskNotAnswered", NOT_ANSWERED)
 
     @override
+    def on_receive_into_copies(self, names: Sequence[str], model: FLModel) -> None:
+        """Count the model as loaded only if the script goes on to read its params."""
+        task = self._task
+        task.copies = names
+        task.is_loaded = task.was_loaded
+        task.watched = model
+        read_mark.mark_unread(model)
+
+    @override
     def on_result(self, model: FLModel) -> None:
         """Note whether the script has read the params, or returns them as they came."""
         task = self._task
@@ -100,11 +129,39 @@ class LoopCheck(Observer):
         )
 
     @override
+    def omits_metrics(self, task: wire.Task) -> bool:
+        """Return whether the script may use its own weights here, whose scores must not pass for the global model's."""
+        if not (self._ignores_model(task) and self._may_use_own_weights(task)):
+            return False
+        if is_accepted(self._config.accept, Defect(MODEL_NOT_LOADED, "", self._config.site)):
+            return False  # the report says what the metrics score
+        log.warning("%s: %s", round_text(task.key.round, task.key.kind), _NO_METRICS)
+        return True
+
+    @override
     def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
-        """Warn of a result that cannot depend on the model of its task."""
-        needs_model = result.task.key.kind in (TRAIN.name, EVALUATE.name) and model_digest(result.task)
-        if needs_model and not self._task.is_loaded:
-            self._warn(MODEL_NOT_LOADED, NOT_LOADED)
+        """Report a result that cannot depend on the model of its task."""
+        has_content = result.is_of_training or result.model.metrics or result.scores
+        if not has_content or not self._ignores_model(result.task) or self._may_use_own_weights(result.task):
+            return
+        copies = self._task.copies
+        self._report(Defect(MODEL_NOT_LOADED, _INTO_COPIES.format(listed(copies)) if copies else _NOT_LOADED))
+
+    def _ignores_model(self, task: wire.Task) -> bool:
+        """Return whether the script has left the global model of a task unused, although the workflow relies on it."""
+        traits = self._config.traits
+        if self._task.is_loaded or not model_digest(task) or traits.runs_user_code or not traits.has_global_model:
+            return False
+        scores_personal_model = self._config.workflow["type"] == "Ditto"
+        return task.key.kind == TRAIN.name or (task.key.kind == EVALUATE.name and not scores_personal_model)
+
+    def _may_use_own_weights(self, task: wire.Task) -> bool:
+        """Return whether a task is the first round's training, or the final evaluation of a job of one round."""
+        config = self._config
+        if task.key.kind == EVALUATE.name:
+            return config.workflow["rounds"] == 1 and not config.traits.scores_models_of_sites
+        continues_other_sites = config.traits.schedule is Schedule.IN_TURN and len(config.sites) > 1
+        return task.key.round == 0 and not continues_other_sites
 
     @override
     def on_answer(self, task: wire.Task, receipt: Receipt, result: Result | None) -> None:

@@ -1,4 +1,4 @@
-"""The warning `WeightsReplaced` in a script's own loop: master weights have overwritten the received model."""
+"""The defect `ModelNotLoaded` in a script's own loop: master weights have overwritten the received model."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ from typing import Any
 
 from typing_extensions import override
 
+from ...api.defects import Defect
 from ...model import FLModel
 from ...model.task_kinds import TRAIN
+from ...telemetry.warnings import MODEL_NOT_LOADED
 from ...tensors import torch_module
-from ..observer import Observer, Received
+from ..observer import Observer, Received, ReportDefect
 from ..weights import leaves, zero
 from ..weights.adapters import plain
 from ..weights.engines import find_engine
@@ -44,7 +46,8 @@ class _Round:
 class MasterWeightCheck(Observer):
     """Looks at the first steps of each optimizer in a round, each once the script takes the next one or sends."""
 
-    def __init__(self, module_watch: ModuleWatch) -> None:
+    def __init__(self, module_watch: ModuleWatch, report: ReportDefect) -> None:
+        self._report = report
         self._module_watch = module_watch
         self._rounds = 0
         self._round: _Round | None = None
@@ -99,8 +102,8 @@ class MasterWeightCheck(Observer):
 
     def _judge(self, step: FirstSteps, current: _Round) -> None:
         if name := step.find_overwritten(current.trained):
-            self._module_watch.warn_once(
-                "WeightsReplaced",
+            cause = (
                 f"the optimizer {step.optimizer_name} steps on its own copy of {name}, such as a master weight, which "
-                "has overwritten the global model; after each receive(), copy the model's weights into it",
+                "has overwritten the global model; after each receive(), copy the model's weights into it"
             )
+            self._report(Defect(MODEL_NOT_LOADED, cause))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,17 +15,17 @@ from ...tensors.safetensors import Encoder
 from ...transport.wire import wire_pb2 as wire
 from ..messages import Result, model_digest
 from ..observer import Observer, Received
-from ..warnings import SiteWarnings
 from ..weights import unchanged, zero
 from ..weights.module_watch import ModuleWatch
 
+log = logging.getLogger("fedjob")
+
 
 class TrainingCheck(Observer):
-    """Shows each received model to the `ModuleWatch`, and gives the warning `UpdateUnchanged`."""
+    """Shows each received model to the `ModuleWatch`, and logs if the site's updates change nothing."""
 
-    def __init__(self, config: SiteConfig, warnings: SiteWarnings, module_watch: ModuleWatch) -> None:
+    def __init__(self, config: SiteConfig, module_watch: ModuleWatch) -> None:
         self._config = config
-        self._warnings = warnings
         self._module_watch = module_watch
         self._has_trained = False  # in this process
         self._unchanged: unchanged.UnchangedUpdates | None = None  # while the site's updates may change nothing
@@ -42,7 +43,7 @@ class TrainingCheck(Observer):
 
     @override
     def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
-        """Warn if this site's updates do not change the model."""
+        """Log if this site's updates do not change the model."""
         if self._unchanged is None or not result.is_of_training or result.model.params is None:
             return
         if result.added or not self._unchanged.is_unchanged(result.model):
@@ -51,8 +52,7 @@ class TrainingCheck(Observer):
         # A single update proves little: a warm-up may begin with a learning rate of 0.
         if self._unchanged.count > 1 or result.is_of_last_round:
             self._unchanged = None
-            # Under differential privacy, this finding depends on the data and has no noise.
-            self._warnings.add("UpdateUnchanged", unchanged.MESSAGE, leaves=self._config.noise is None)
+            log.warning(unchanged.MESSAGE)  # the job fails only if no site trains; see `server.unchanged_model`
 
     def _begin_training(self, received: Received) -> None:
         if received.model.params is None or received.layout is None:

@@ -23,14 +23,6 @@ NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or
 UNDER_NOISE = "the text stays in the site's log, as it is outside epsilon (spec.privacy.metrics)"
 NO_OFFER = "a model that a site offers could depend on its data; with differential privacy, set spec.model.initial"
 NO_OPTIMIZER = "under differential privacy an update has only params; omit optimizer_params, or send them as keep"
-STARTS_PER_TASK = (
-    "this site uses Slurm, and starts the script again for every task: only state in FLModel(keep=…) survives a "
-    "round, and a fixed seed repeats in each; try the script that way with `fedjob run --per-task`"
-)
-NOT_LOADED = (
-    "the script sent a result without loading the global model, so it trains and scores only its own weights; call "
-    "fedjob.receive(into=model) for every task, or load the params that receive() returns"
-)
 NOT_ANSWERED = (
     "the loop keeps getting the same task; answer every task, evaluations too, with fedjob.send or fedjob.skip inside "
     "the loop (a patched trainer answers in fit() or train())"
@@ -41,22 +33,20 @@ _UNTRUSTED = frozenset({
     "Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
 })  # fmt: skip
 WARNINGS = _UNTRUSTED | frozenset({
-    "CallbackIgnored", "CallbackStateLost", "GpuUnusable", "IntegersUnchanged", "LimitIgnored", "MetricLeftOut",
-    "MetricReplaced", "MetricsWithheld", "NoTrainingStep", "NotPrivate",
-    "OptimizerReset", "StateNotRestored", "StateUnwritable",
-    "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "WeightsReplaced", "ScoresLeftOut", "UpdateUnchanged",
-    "ModelNotLoaded", "PenaltyIgnored", "ProbesSkipped", "StartsPerTask", "TaskNotAnswered",
+    "GpuUnusable", "IntegersUnchanged", "MetricLeftOut",
+    "MetricReplaced", "MetricsWithheld", "NotPrivate",
+    "OptimizerReset", "StateNotRestored",
+    "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "ScoresLeftOut",
+    "PenaltyIgnored", "ProbesSkipped", "TaskNotAnswered",
     "ReferenceUnchecked",
     "WeightsRounded", "NoRoomForDeltas",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 _FIXED_WARNINGS = {
     "ProbesSkipped": PROBES_SKIPPED,
-    "StartsPerTask": STARTS_PER_TASK,
-    "ModelNotLoaded": NOT_LOADED,
     "TaskNotAnswered": NOT_ANSWERED,
 }
-WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable", "StateUnwritable"], UNDER_NOISE) | {
+WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable"], UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
     "tensor a float if it must be trained",

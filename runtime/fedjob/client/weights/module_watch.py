@@ -88,17 +88,6 @@ class ModuleWatch:
             self.watch(module)
             self.compare(task, received.params)
 
-    def received_into_copies(self, copies: Collection[str], received: FLModel) -> None:
-        """Warn if tensors of the global model were written into copies that the script cannot reach."""
-        exchanged = leaves.leaves(received.params)
-        if lost := [name for name in copies if name in exchanged]:
-            self.warn_once(
-                "ModelNotLoaded",
-                f"receive(into=…) got temporary copies of {listed(lost)}, so the script's model keeps its own "
-                "weights; pass the module or its variables, such as model.weights in Keras, or omit into= and load "
-                "the params that receive() returns",
-            )
-
     def compare(self, task: wire.Task, travelling: Collection[str]) -> None:
         """Raise ValueError if the module's other tensors, or its adapter, are not those of the job's model."""
         assert self.frozen is not None

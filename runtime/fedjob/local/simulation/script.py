@@ -13,7 +13,7 @@ from ...api.config import Ranks, SiteConfig
 from ...client.link.uplink import Uplink
 from ...client.observer import Observer
 from ...errors import RoundRestarted
-from ...model import FLModel
+from ...model import FLModel, read_mark
 from ...model.task_kinds import TRAIN
 from ...transport.wire.wire_pb2 import Task
 from .network import Network
@@ -42,6 +42,7 @@ def answering(function: Callable[[FLModel], FLModel]) -> Script:
         client = api.joined()
         while (model := client.receive()) is not None:
             model.meta = {**(model.meta or {}), "task": SimulatedClient.current().kind}
+            read_mark.mark_read(model)  # a function that stands in for training may return fixed weights
             try:
                 client.send(function(model))
             except (Decline, RoundRestarted) as e:

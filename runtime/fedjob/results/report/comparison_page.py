@@ -13,7 +13,7 @@ from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 COMPARISON_FILE = "comparison.html"
 
 _SCORES = "Of the model that the sites received: pooled metrics, or weighted means over the sites."
-_OWN_SCORES = f"Runs with the warning {MODEL_NOT_LOADED} score the sites' own weights, not the global model."
+_OWN_SCORES = f"Runs with {MODEL_NOT_LOADED} may score the sites' own weights, not the global model."
 _MEANS = "Mean of the runs, in a band of one standard deviation. "
 _GAIN = (
     "A site's last score in the federated job, minus that of the model that it trained alone, on the same data. "
@@ -27,7 +27,7 @@ _LOGGED = "Means over the sites of each site's mean in a round."
 def render(comparison: Comparison) -> str:
     """Return the page's HTML."""
     most = REPORT_NAMES.value
-    scores = _OWN_SCORES if any(run.outcome.has_warning(MODEL_NOT_LOADED) for run in comparison.runs) else _SCORES
+    scores = _OWN_SCORES if any(run.outcome.may_score_own_weights for run in comparison.runs) else _SCORES
     if comparison.averaged_fields:
         scores = _MEANS + scores
     sections = [

@@ -29,7 +29,6 @@ from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
 from fedjob.telemetry.table_csv import DERIVED_FILES, TABLES_FILE, write_csv
-from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 
 REPORT_FILE = "report.html"
 
@@ -203,7 +202,7 @@ def _mean_round(outcome: Outcome) -> str:
 def _sections(outcome: Outcome) -> list[Section]:
     scored = f"Each point scores {outcome.trained_model} at the start of its round"
     scored += "; the last one scores the final model." if outcome.evaluation else "."
-    if outcome.has_warning(MODEL_NOT_LOADED):
+    if outcome.may_score_own_weights:
         scored = f"Each point scores {outcome.scored_model}."
     scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars
     costs = in_rows([*time_charts(outcome), *traffic_charts(outcome)])

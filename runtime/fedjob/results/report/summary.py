@@ -253,10 +253,16 @@ class Outcome:
         return any(site.contribution.share is not None for site in self.sites)
 
     @property
+    def may_score_own_weights(self) -> bool:
+        """Whether the job accepts scripts that do not load its model, or was stored with a warning about them."""
+        is_accepted = any(entry.startswith(MODEL_NOT_LOADED) for entry in self.status.accepted)
+        return is_accepted or self.has_warning(MODEL_NOT_LOADED)
+
+    @property
     def scored_model(self) -> str:
         """The model that `metrics` scores, in words."""
-        if self.has_warning(MODEL_NOT_LOADED):
-            return f"{_OWN_WEIGHTS} (see the warning {MODEL_NOT_LOADED})"
+        if self.may_score_own_weights:
+            return f"{_OWN_WEIGHTS} (see {MODEL_NOT_LOADED})"
         if self.scoring is None:
             return "the global model"
         if self.scoring.kind == "Evaluate":

@@ -111,7 +111,7 @@ class Round:
         self._swaps.check()
         self._unsent.report(trainer, trainer.optimizers, client.module_watch)
         for message in self._optimization.find_risks():
-            client.warn("WeightsReplaced", message)
+            self._exchange.report_overwrite(message)
 
     def read(self) -> tuple[int, dict[str, Any]]:
         """Return the site's examples in this round, and the state for the next one."""
@@ -200,7 +200,9 @@ class Round:
         client = self._exchange.client
         self._unsent = UnsentTensors(module, trainer.optimizers)
         watched = callbacks.may_swap_weights(trainer.callbacks)
-        self._swaps = SwapWatch(module, watched, self._saved.get("watched"), client.module_watch.chosen, client.warn)
+        self._swaps = SwapWatch(
+            module, watched, self._saved.get("watched"), client.module_watch.chosen, self._exchange.report_overwrite
+        )
         switches.write(module, {name: now for name, (_, now) in self._switches.items()})
         self._switched = switches.read(module)
         self._versions = [each._version for each in module.parameters()]

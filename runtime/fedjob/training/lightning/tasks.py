@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import inspect
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -25,6 +26,7 @@ from .round import Left, Length, Round, write_counters
 from .setup_hooks import SetupHooks
 from .snapshot import Snapshot
 
+log = logging.getLogger("fedjob")
 _NO_STEP = "fit() took no step: the training data is empty, a limit is 0, or training_step skipped every batch"
 
 
@@ -67,11 +69,7 @@ class _Site:
         if changed := self._global.changed(module):
             buffers = {name.replace("_orig_mod.", "") for name, _ in module.named_buffers()}
             if not buffers.issuperset(changed):
-                self.client.warn(
-                    "WeightsReplaced",
-                    f"a hook changed {changed[0]} before the first batch, and the global model replaced it; "
-                    "initialize weights in __init__, setup or configure_model",
-                )
+                log.warning("a hook changed %s before the first batch; restoring the global model", changed[0])
             if self._received.current_round or not buffers.issuperset(changed):  # else, statistics of the data
                 self._global.write(module)
         if release:
@@ -87,6 +85,7 @@ class Tasks:
     def __init__(self, trainer: Any, fresh_optimizer: bool = False) -> None:
         self._trainer, self._fresh_optimizer = trainer, fresh_optimizer
         self._length: Length | None = None
+        self._limits: Length | None = None  # of the trainer at the latest `fit`
         self._own = {name: getattr(trainer, name) for name in ("fit", "validate", "test", "predict")}
         self._is_sharded = is_a(trainer.strategy, "ModelParallelStrategy")
         for closed in [each for each in _sites if each.closed]:
@@ -151,14 +150,15 @@ class Tasks:
             self._exchange.send_metrics()
 
     def _round_length(self) -> Length:
-        now = Length.of(self._trainer)
-        if self._length not in (None, now):
-            self._site.client.warn(
-                "LimitIgnored",
-                "max_epochs or max_steps of the trainer changed after the first round, without effect; patch a new "
-                "Trainer to give rounds another length",
-            )
-        self._length = self._length or now
+        """Return the length of the next round, which follows the trainer's limits if the script has changed them."""
+        limits = Length.of(self._trainer)
+        if self._length is None or self._limits is None:
+            self._length = limits
+        elif limits != self._limits:
+            epochs = _follow_limit(limits.epochs, self._limits.epochs, self._length.epochs)
+            steps = _follow_limit(limits.steps, self._limits.steps, self._length.steps)
+            self._length = Length(epochs, steps)
+        self._limits = limits
         return self._length
 
     def _send(self, training: Round) -> None:
@@ -171,7 +171,6 @@ class Tasks:
             site.has_trained = True
             self._exchange.send(trainer.lightning_module, examples, steps, state)
         else:
-            site.client.warn("NoTrainingStep", _NO_STEP)
             self._exchange.skip(_NO_STEP)
         callbacks.end_round(trainer)
 
@@ -263,6 +262,15 @@ class Tasks:
                 return self._site.receive(module, self._trainer.strategy.root_device)
         finally:
             switches.write(module, frozen)
+
+
+def _follow_limit(limit: int, former_limit: int, length: int) -> int:
+    """Return the epochs or steps of a round under a trainer's new limit.
+
+    In plain Lightning, limits count from the first `fit`. A script that raises one by a round's length therefore asks for
+    one more round of that length.
+    """
+    return length if limit in (former_limit, former_limit + length) else limit
 
 
 def _shard(trainer: Any, model: Any) -> None:

@@ -573,7 +573,7 @@ while True:
             while (got := client.receive()) is not None:
                 note("received")
                 time.sleep(0.05)
-                if client.send(fedjob.FLModel(params=got.params)).accepted:
+                if client.send(fedjob.FLModel(params=dict(w=got.params["w"] + 1))).accepted:
                     note("sent")
     except fedjob.FedJobError:
         note("refused")

@@ -22,7 +22,7 @@ while fedjob.is_running():
         break
 """
 _SEND = """
-    fedjob.send(fedjob.FLModel(params=model.params, metrics={"loss": 0.5}, meta={"num_examples": 1}))
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1), metrics={"loss": 0.5}, meta={"num_examples": 1}))
 """
 TRAINS = _BEGIN + _SEND
 SLOW = _BEGIN + "    time.sleep(0.5)" + _SEND
