@@ -1908,11 +1908,11 @@ spec:
                         minimum: 0.1
                         maximum: 1000
                       delta:
-                        description: δ of the guarantee. Keep it below 1 / examples of every site.
+                        description: 'δ of the guarantee. With the unit Record, it must be below 1 / examples of every site. Default: 1e-5 or,
+                          with that unit, 1 / (10 × examples of the largest site) if that is less.'
                         type: number
                         minimum: 1.0e-12
                         maximum: 0.1
-                        default: 1.0e-05
                       clip:
                         description: Largest L2 norm of one record's gradient (Record), or of one update (Site). The noise grows with it.
                         type: number
@@ -1976,6 +1976,9 @@ spec:
                       - BuffersClipped
                       - SitesDiffer
                       - ProbesSkipped
+                      - NotPrivate
+                      - DeltaTooLarge
+                      - PrivacyChanged
                     site:
                       description: 'Site at which it is intended. Default: every site. Allowed: lower-case letters, digits and ''-'', starting
                         and ending with a letter or digit.'
@@ -2657,6 +2660,9 @@ spec:
                         type: string
                         maxLength: 32
                         pattern: ^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$
+                      unverified:
+                        description: True if sites may have trained without the probes that check what ε assumes.
+                        type: boolean
                       spent:
                         description: What each site has spent.
                         type: array
@@ -2682,8 +2688,8 @@ spec:
                               pattern: ^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$
                         x-kubernetes-list-type: atomic
                       outside:
-                        description: 'What the job reveals outside ε, with metrics: Send. Without differential privacy: what secure aggregation
-                          leaves unmasked, besides metrics.'
+                        description: 'What the job reveals outside ε. Without differential privacy: what secure aggregation leaves unmasked, besides
+                          metrics.'
                         type: array
                         maxItems: 8
                         items:
@@ -3181,15 +3187,17 @@ spec:
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
             name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
             : ''spec.sites[].evaluateOnly: cannot be changed once the job has started; restore it, or remove the site'''
-        - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
-            && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
-            'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
-            || [self.spec.?privacy.?peerEncryption.orValue('Preferred')] == [oldSelf.spec.?privacy.?peerEncryption.orValue('Preferred')] && [self.spec.?privacy.?metrics]
-            == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue('None')] == [oldSelf.spec.?privacy.?secureAggregation.orValue('None')]
-            && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] ==
-            [oldSelf.spec.?privacy.?differential.?unit] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)] == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)]
-            && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)] && [self.spec.?privacy.?differential.?batchSize]
-            == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound] == [oldSelf.spec.?privacy.?differential.?stepsPerRound]
+        - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
+            && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
+            ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
+            || [self.spec.?privacy.?peerEncryption.orValue(''Preferred'')] == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] &&
+            [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics] && [self.spec.?privacy.?secureAggregation.orValue(''None'')] ==
+            [oldSelf.spec.?privacy.?secureAggregation.orValue(''None'')] && [self.spec.?privacy.?colludingSites] == [oldSelf.spec.?privacy.?colludingSites]
+            && [self.spec.?privacy.?differential.?unit] == [oldSelf.spec.?privacy.?differential.?unit] && [self.spec.?privacy.?differential.?delta.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(1e-05))] == [oldSelf.spec.?privacy.?differential.?delta.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(1e-05))] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
+            && [self.spec.?privacy.?differential.?batchSize] == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound]
+            == [oldSelf.spec.?privacy.?differential.?stepsPerRound]'
           message: 'spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create
             a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
@@ -3351,8 +3359,9 @@ spec:
             == [oldSelf.spec.?privacy.?peerEncryption.orValue(''Preferred'')] && [self.spec.?privacy.?metrics] == [oldSelf.spec.?privacy.?metrics]
             && [self.spec.?privacy.?secureAggregation.orValue(''None'')] == [oldSelf.spec.?privacy.?secureAggregation.orValue(''None'')] && [self.spec.?privacy.?colludingSites]
             == [oldSelf.spec.?privacy.?colludingSites] && [self.spec.?privacy.?differential.?unit] == [oldSelf.spec.?privacy.?differential.?unit]
-            && [self.spec.?privacy.?differential.?epsilon] == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.orValue(1e-05)]
-            == [oldSelf.spec.?privacy.?differential.?delta.orValue(1e-05)] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
+            && [self.spec.?privacy.?differential.?epsilon] == [oldSelf.spec.?privacy.?differential.?epsilon] && [self.spec.?privacy.?differential.?delta.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(1e-05))] == [oldSelf.spec.?privacy.?differential.?delta.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(1e-05))] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
             && [self.spec.?privacy.?differential.?batchSize] == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound]
             == [oldSelf.spec.?privacy.?differential.?stepsPerRound] && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon]
             && [self.spec.?privacy.?differential.?calibration.?rounds] == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title]

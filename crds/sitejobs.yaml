@@ -1157,11 +1157,11 @@ spec:
                         minimum: 0.1
                         maximum: 1000
                       delta:
-                        description: δ of the guarantee. Keep it below 1 / examples of every site.
+                        description: 'δ of the guarantee. With the unit Record, it must be below 1 / examples of every site. Default: 1e-5 or,
+                          with that unit, 1 / (10 × examples of the largest site) if that is less.'
                         type: number
                         minimum: 1.0e-12
                         maximum: 0.1
-                        default: 1.0e-05
                       clip:
                         description: Largest L2 norm of one record's gradient (Record), or of one update (Site). The noise grows with it.
                         type: number
@@ -1224,6 +1224,9 @@ spec:
                       - BuffersClipped
                       - SitesDiffer
                       - ProbesSkipped
+                      - NotPrivate
+                      - DeltaTooLarge
+                      - PrivacyChanged
                     site:
                       description: 'Site at which it is intended. Default: every site. Allowed: lower-case letters, digits and ''-'', starting
                         and ending with a letter or digit.'

@@ -219,6 +219,9 @@ spec:
                           type: string
                           enum:
                           - ProbesSkipped
+                          - NotPrivate
+                          - DeltaTooLarge
+                          - PrivacyChanged
                         x-kubernetes-list-type: atomic
               floor:
                 description: 'Deprecated: use limits. If both set a field, the stricter value applies, and a list allows only what is in both.'
@@ -397,6 +400,9 @@ spec:
                           type: string
                           enum:
                           - ProbesSkipped
+                          - NotPrivate
+                          - DeltaTooLarge
+                          - PrivacyChanged
                         x-kubernetes-list-type: atomic
               pods:
                 description: Settings that the site adds to the pods of every job. Changes do not affect running pods.

@@ -8,7 +8,7 @@ spec:
   privacy:
     secureAggregation: Masks
   trainer:
-    command: [python, train.py]
+    command: [python, train.py, --plain]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster
   sites:
     - {name: hospital-a}

@@ -6,7 +6,7 @@ spec:
   model:
     initial: {object: "net:Net"}
   trainer:
-    command: [python, train.py]
+    command: [python, train.py, --plain]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster
   sites:
     - {name: hospital-a}

@@ -5,6 +5,7 @@ higher threshold. Two neighbouring units therefore differ only by the images tha
 """
 
 import os
+import sys
 from pathlib import Path
 
 import data
@@ -56,7 +57,11 @@ def main():
     fedjob.init()
     model = Planted()
     dataset = torch.utils.data.Subset(data.load(fedjob.get_site_name()), range(IMAGES))
-    model, optimizer, loader = fedjob.private(model, torch.optim.SGD(model.parameters(), lr=1.0), dataset)
+    optimizer = torch.optim.SGD(model.parameters(), lr=1.0)
+    if "--plain" in sys.argv:
+        loader = torch.utils.data.DataLoader(dataset, batch_size=IMAGES)
+    else:
+        model, optimizer, loader = fedjob.private(model, optimizer, dataset)
     while fedjob.receive(into=model):
         for images, digits in loader:
             optimizer.zero_grad()

@@ -25,10 +25,11 @@ def run(job, part):
     changes = {
         "workflow.rounds": 1,
         "model": {"initial": {"object": "planted:plant"}, "exchange": {"params": "Diff"}},
-        "trainer.command": ["python", "planted.py"],
+        "trainer.command": ["python", "planted.py", "--plain"],
         "trainer.env.UPLOADS": str(uploads),
     }
     if job == "dp":
+        changes["trainer.command"] = ["python", "planted.py"]
         changes["privacy.differential"] = {"unit": "Record", "epsilon": EPSILON}
         changes["sites"] = [{"name": name, "examples": planted.IMAGES} for name in data.SITES]
     final = fedjob.run(HERE / f"job-{job}.yaml", set=changes, runs=args.out).model

@@ -1,4 +1,6 @@
-"""The script of all four jobs. The job file alone decides on masks and noise."""
+"""The script of all four jobs. Those without differential privacy pass --plain."""
+
+import sys
 
 import data
 import net
@@ -12,7 +14,10 @@ device = torch.accelerator.current_accelerator() if torch.accelerator.is_availab
 model = net.Net().to(device)
 optimizer = torch.optim.SGD(model.parameters(), lr=1.0)
 dataset = data.load(fedjob.get_site_name())
-model, optimizer, loader = fedjob.private(model, optimizer, dataset, batch_size=128)
+if "--plain" in sys.argv:
+    loader = torch.utils.data.DataLoader(dataset, batch_size=128, shuffle=True)
+else:
+    model, optimizer, loader = fedjob.private(model, optimizer, dataset)
 
 while fedjob.is_running():
     fedjob.receive(into=model)

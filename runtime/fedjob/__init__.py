@@ -319,7 +319,8 @@ def private(
     """Return the model, optimizer and loader for differential privacy with the unit Record. Needs the extra `privacy`.
 
     In each round, iterate over the loader to its end, with one `backward()` and one `step()` for each batch. Call
-    this before the loop or in each round. It joins the job if necessary. Without that unit, the training is plain.
+    this before the loop or in each round. It joins the job if necessary. With the unit Site, the training is plain.
+    A job without differential privacy fails with the defect NotPrivate.
     model: a torch module, which is returned itself. dataset: the site's records, with a length and an index.
     loss_reduction: "mean" or "sum": how the loss combines the records of a batch.
     batch_size: for plain training, default 64. With the unit Record, omit it or repeat the job's `batchSize`.

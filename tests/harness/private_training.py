@@ -14,7 +14,7 @@ from torch.utils.data import TensorDataset
 
 import fedjob
 from fedjob import FLModel, testing
-from fedjob.api import Exchange, FedAvg, Privacy
+from fedjob.api import Acceptance, Exchange, FedAvg, Privacy
 
 Loop = Callable[[Any, Any, Any], object]  # model, optimizer, loader
 DEVICE = os.environ.get("PRIVATE_TRAINING_DEVICE", "cpu")  # see tests/devices/test_private_training.py
@@ -62,13 +62,21 @@ class Job:
     privacy: Privacy = privacy()  # noqa: RUF009
     workflow: Any = FedAvg(rounds=1)  # noqa: RUF009
     exchange: Exchange = Exchange()  # noqa: RUF009
+    accept: tuple[str, ...] = ()
 
     def run(self, main: Callable[[], object]) -> testing.Result:
         """Run a script."""
         examples = {"a": 40} if self.privacy.differential else None
         initial, sites = self.model().state_dict(), {"a": testing.Script(main)}
+        accept = [Acceptance(reason=reason) for reason in self.accept]
         return testing.run(
-            self.workflow, initial, sites, privacy=self.privacy, examples=examples, exchange=self.exchange
+            self.workflow,
+            initial,
+            sites,
+            privacy=self.privacy,
+            examples=examples,
+            exchange=self.exchange,
+            accept=accept,
         )
 
     def update(self, loop: Loop = epoch, dataset: Any = None, **options: Any) -> torch.Tensor:

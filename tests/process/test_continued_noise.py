@@ -56,7 +56,7 @@ def test_it_goes_on_with_another_site_and_more_rounds_and_shows_what_each_site_h
     job.write(document)
     run = job.run("--resume")
 
-    assert [each["reason"] for each in run.status["warnings"]] == ["RoundDiscarded"]
+    assert [each["reason"] for each in run.status["warnings"]] == ["TrainedAgain"]
     assert run.history[0].model_digest == run.history[1].model_digest != run.history[2].model_digest
     for site, trainings in zip("abcd", (4, 4, 4, 3), strict=True):
         spent = decoded((job / f"runs/job-01/state/sites/{site}/noised/spending").read_bytes())

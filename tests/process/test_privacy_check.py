@@ -44,3 +44,38 @@ def test_a_script_that_fails_a_privacy_check_is_not_restarted(new_job, tmp_path,
     assert "not restarted after a failed privacy check" in job.output
     assert "depends on the other records of its batch" in run.log("clinic")
     assert stand_in_device.count_operations(tmp_path / "device")
+
+
+STARTS_A_PROCESS = """
+import subprocess
+import torch
+import fedjob
+
+model = torch.nn.Linear(4, 1)
+dataset = torch.utils.data.TensorDataset(torch.randn(40, 4), torch.randn(40, 1))
+model, optimizer, loader = fedjob.private(model, torch.optim.SGD(model.parameters(), lr=0.1), dataset)
+while fedjob.receive(into=model):
+    for inputs, targets in loader:
+        subprocess.run(["true"])
+        torch.nn.functional.mse_loss(model(inputs), targets).backward()
+        optimizer.step()
+    fedjob.send(fedjob.FLModel(params=model.state_dict()))
+"""
+
+
+def test_a_job_without_probes_fails_at_no_cost_and_resumes_with_an_unverified_epsilon(new_job):
+    job = new_job(
+        STARTS_A_PROCESS,
+        [{"name": "clinic", "examples": 40}],
+        workflow={"rounds": 1},
+        model={"initial": {"object": "torch.nn:Linear(4, 1)"}},
+        privacy={"differential": {"unit": "Record", "epsilon": 3, "stepsPerRound": 1}},
+    )
+    job.run(code=1)
+    assert "failed: ProbesSkipped" in job.output
+    assert [path.name for path in (job / "runs").glob("*/state/sites/clinic/noised/*")] == ["lock"]
+
+    run = job.run("--resume", "--set", "accept=[{reason: ProbesSkipped}]")
+    assert "epsilon spent (unverified)" in job.output
+    assert run.status["privacy"]["unverified"]
+    assert not run.status["warnings"]

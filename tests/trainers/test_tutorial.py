@@ -84,7 +84,6 @@ def test_masks_cost_no_accuracy_and_noise_does(tmp_path: Path) -> None:
     assert 0.2 < strong < plain
     assert [bool(each) for each in metrics] == [True, True, False, False]
     folders = sorted((tmp_path / "runs").iterdir())
-    assert ["NotPrivate" in (each / "status.json").read_text("utf-8") for each in folders] == [True, True, False, False]
     logged = [any(file.stat().st_size for file in each.glob("metrics.jsonl")) for each in folders]
     assert logged == [True, True, False, False]
 

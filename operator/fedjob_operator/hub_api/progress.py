@@ -16,14 +16,13 @@ from fedjob.api.endings import SCRIPT_ENDED
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, NAME, STATUS_WARNINGS, WARNING_TEXT
 from fedjob.base.failure import Failure
 from fedjob.base.text.sanitize import one_line
-from fedjob.telemetry.records import Contribution, FinalModel, JobWarning, PrivacyStatus, Progress, Status
+from fedjob.telemetry.records import Contribution, FinalModel, PrivacyStatus, Progress, Status
 
 from .. import names
 from ..controllers.federatedjob.delivery import has_begun
 from ..controllers.federatedjob.revocation import is_revoked
 from ..resources.observed import Raw, stamp
 from ..resources.plan import Manifest
-from ..resources.pruned_fields import pruned_fields
 
 MAX_BYTES = HUB_REPORT.value
 _MAX_CONDITIONS = 8
@@ -46,7 +45,7 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     if report.state in ("Starting", "Interrupted") and has_begun(before, report.job.attempt):
         report = _still_complete(report, job["status"])
     status: dict[str, Any] = {
-        "progress": _describe_progress(report, before, now) | _describe_optional_parts(job, report),
+        "progress": _describe_progress(report, before, now) | _describe_optional_parts(report),
         "metrics": _metrics(report),
         "sites": _sites(report),
     }
@@ -94,7 +93,7 @@ def _describe_reason(report: Status) -> dict[str, str]:
     return {"message": message[:_MAX_TEXT]}
 
 
-def _describe_optional_parts(job: Raw, report: Status) -> dict[str, Any]:
+def _describe_optional_parts(report: Status) -> dict[str, Any]:
     """Return the fields of status.progress that only some reports have."""
     fields: dict[str, Any] = {}
     if report.conditions:
@@ -104,7 +103,7 @@ def _describe_optional_parts(job: Raw, report: Status) -> dict[str, Any]:
         ]
     if report.tracking and _is_word(report.tracking.reason):
         fields["tracking"] = _describe_condition("Tracking", report.tracking.reason, report.tracking.message)
-    if warnings := _warnings(job, report):
+    if warnings := _warnings(report):
         fields["warnings"] = warnings
     if report.privacy:
         fields["privacy"] = _privacy(report.privacy)
@@ -158,11 +157,10 @@ def _reasons(**causes: Failure | None) -> dict[str, str]:
     return {name: cause.reason for name, cause in causes.items() if cause and _is_word(cause.reason)}
 
 
-def _warnings(job: Raw, report: Status) -> list[dict[str, Any]]:
+def _warnings(report: Status) -> list[dict[str, Any]]:
     """Return the warnings, without values for which the API server would reject the whole report."""
     known, found = {site.name for site in report.sites}, []
-    unset = [JobWarning("PrivacyFieldUnset", line) for line in pruned_fields(job, ("spec", "privacy"))]
-    for warning in [*unset, *report.warnings][: STATUS_WARNINGS.value]:
+    for warning in report.warnings[: STATUS_WARNINGS.value]:
         sites = [name for name in warning.sites if name in known]
         about = {"sites": sites[:_MAX_NAMED], "siteCount": len(sites)} if sites else {}
         if _is_word(warning.reason):
@@ -180,6 +178,8 @@ def _privacy(privacy: PrivacyStatus) -> dict[str, Any]:
         spent = [{"site": name, "epsilon": repr(value)} for name, value in sites.items() if name in highest]
         found |= {"unit": privacy.unit, "epsilon": repr(abs(privacy.epsilon)), "delta": repr(abs(privacy.delta))}
         found["spent"] = spent
+        if privacy.unverified:
+            found["unverified"] = True
     if found and privacy.outside:
         found["outside"] = [text[:_MAX_TEXT] for text in privacy.outside[:_MAX_CONDITIONS]]
     return found

@@ -6,6 +6,7 @@ Only `kubectl apply` leaves a trace of them, in an annotation.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from itertools import islice
 
 from fedjob.jobfile.empty_fields import null_paths
@@ -19,13 +20,13 @@ _MOST_FIELDS = 8
 _DROPPED = "had no value in the last `kubectl apply`, so it counts as unset; give it a value, or remove it"
 
 
-def pruned_fields(raw: Raw, below: FieldPath) -> list[str]:
-    """Return a line for each of the first fields at or below a path that were applied as null."""
+def pruned_fields(raw: Raw, matters: Callable[[FieldPath], bool]) -> list[str]:
+    """Return a line for each of the first fields that matter and were applied as null."""
     text = (raw["metadata"].get("annotations") or {}).get(_LAST_APPLIED, "")
     if "null" not in text:
         return []
     try:
-        paths = (path for path in null_paths(json.loads(text)) if path[: len(below)] == below)
+        paths = filter(matters, null_paths(json.loads(text)))
         return [f"{dotted(path)}: {_DROPPED}" for path in islice(paths, _MOST_FIELDS)]
     except (ValueError, RecursionError):  # anyone who may write the object may write the annotation
         return []

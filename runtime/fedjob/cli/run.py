@@ -138,8 +138,8 @@ def _print_table(folder: Path, page: Path | None, *, complete: bool) -> None:
             if (status := read_status(folder / STATUS_FILE)) and status.best:
                 say(f"best    {folder / BEST_FILE} ({status.best.text})")
     with contextlib.suppress(ValueError):  # a job that has failed has spent ε too
-        protected = status.privacy if (status := read_status(folder / STATUS_FILE)) else None
-        for line in privacy.notes(protected) + privacy.spent(protected):
+        status = read_status(folder / STATUS_FILE)
+        for line in privacy.describe(status) if status else ():
             say(f"privacy {line}")
     if complete:
         say(f"logs    {folder / 'logs'} (what each site's script printed)")

@@ -15,6 +15,7 @@ from pydantic.alias_generators import to_camel
 
 from ..api import FederatedJob, JobSpec
 from ..api.v1alpha1.fields import Broken
+from . import delta
 from .metric_goals import broken_goal_rules, infer_goal
 
 M = TypeVar("M", bound=BaseModel)
@@ -47,6 +48,7 @@ def _choose_best_goal(spec: JobSpec) -> str | None:
 CHANGED: Final[tuple[ChangedDefault, ...]] = (
     ChangedDefault("workflow.stop_when.goal", since="0.6", choose=_choose_stop_goal),
     ChangedDefault("model.best.goal", since=UNRECORDED, choose=_choose_best_goal),  # was required, so no job lacks it
+    ChangedDefault("privacy.differential.delta", since="0.6", choose=delta.choose_default),
 )
 
 

@@ -15,6 +15,8 @@ _NEVER_BLANK = {
     _PRIVACY: "a mapping; remove the field to train without these protections",
     (*_PRIVACY, "differential"): "a mapping with unit and epsilon; remove the field to train without noise",
 }
+PROTECTIONS: tuple[FieldPath, ...] = (*_NEVER_BLANK, (*_PRIVACY, "secureAggregation"), (*_PRIVACY, "metrics"))
+"""The fields without which a protection is off."""
 
 
 def null_paths(value: object, path: FieldPath = ()) -> Iterator[FieldPath]:

@@ -10,7 +10,7 @@ import yaml
 from pydantic import ValidationError
 
 from fedjob.api.v1alpha1.job import FederatedJob
-from fedjob.jobfile import added_rounds, defaults, empty_fields, errors
+from fedjob.jobfile import added_rounds, defaults, delta, empty_fields, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
 from fedjob.jobfile.overrides import Override, overridden
 from fedjob.jobfile.parse import AMBIGUOUS, FLOAT, MAX_FILE_BYTES, READERS
@@ -105,6 +105,9 @@ def validate(
 def check_defaults(job: FederatedJob, version: str, source: str, spots: Mapping[FieldPath, Spot]) -> None:
     """Raise JobFileError if a job breaks a rule that came with the defaults of a release."""
     problems = [errors.describe_rule(("spec",), rule, spots) for rule in defaults.broken_rules(job.spec, version)]
+    # A job that has started with an earlier release keeps its δ, and its model card states the weakness.
+    if defaults.is_since(version, "0.6") and (problem := delta.find_problem(job.spec, spots)):
+        problems.append(problem)
     if problems:
         raise JobFileError(source, problems)
 

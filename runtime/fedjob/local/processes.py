@@ -16,7 +16,7 @@ from ..api import FederatedJob
 from ..api.config import ServerConfig, path_read
 from ..base.files import atomic_write, make_folder, sync_folder
 from ..errors import ConfigError, JobFailed, StateError
-from ..jobfile import JobFileError, changes, defaults, synthetic_data, to_yaml
+from ..jobfile import JobFileError, changes, defaults, delta, synthetic_data, to_yaml
 from ..jobfile.load import check_defaults, load_stored
 from ..results import run_folder
 from ..results.run_folder import JOB_FILE, take_lock
@@ -112,8 +112,10 @@ def _prepare_resume(run: Run, mode: Mode) -> None:
     if saved["sites"] and not mode.has_generated_sites:  # else the file's few sites would take the place of the many
         raise ConfigError(f"{run.folder.name} began with --sites {saved['sites']}; repeat this option to resume it")
     mode.resume(run, was_in_place=saved["in_place"])
-    _check_defaults(run)
     run.job = _with_own_quorum(run, defaults.fill(run.job, run.defaults_version))
+    with contextlib.suppress(JobFileError):  # `_check_changes` reports it
+        run.job = delta.keep_earlier(run.job, load_stored(run.folder / JOB_FILE))
+    _check_defaults(run)
     policies.check_kept(saved["policies"], run.policies, run.job)
     if run.defaults_version != defaults.CURRENT:  # the job was admitted with today's defaults
         policies.admit(run.job, run.policies)

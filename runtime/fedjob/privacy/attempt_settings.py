@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from pydantic import TypeAdapter
 
 from ..api import JobSpec
+from ..api.defects import Defect
 from ..api.v1alpha1.privacy import collusion
 
 Settings = Mapping[str, frozenset[str]]
@@ -52,23 +53,31 @@ def tolerated_colluders(earlier: Settings, spec: JobSpec) -> int | None:
     return min(map(int, settings[_COLLUDING]))
 
 
-def changed_fields(earlier: Settings, spec: JobSpec) -> dict[str, list[str]]:
-    """Return the fields whose present value has not applied to every round, each with its other values."""
-    changed = {}
+def changed_fields(earlier: Settings, spec: JobSpec) -> list[str]:
+    """Return the fields whose present value has not applied to every round."""
+    changed = []
     for field, present in of_job(spec).items():
         others = earlier.get(field, frozenset()) - present
         if not spec.privacy.masks:  # such a job claims nothing that an unrecorded attempt could contradict
             others -= {_UNRECORDED}
         if others:
-            changed[field] = sorted(others)
+            changed.append(field)
     return changed
 
 
-def describe_changes(earlier: Settings, spec: JobSpec) -> Iterator[str]:
-    """Yield a sentence for each of the `changed_fields`."""
-    for field, others in changed_fields(earlier, spec).items():
-        (present,) = of_job(spec)[field]
-        if known := [value for value in others if value != _UNRECORDED]:
-            yield f"spec.privacy.{field} is {present} now, but earlier rounds ran with {' or '.join(known)}"
-        else:
-            yield f"spec.privacy.{field} is {present} now, but its value in earlier rounds was not recorded"
+def find_weakenings(before: JobSpec, after: JobSpec) -> Iterator[Defect]:
+    """Yield a defect for each protection of a job that is weaker when the job resumes."""
+    was, now = before.privacy, after.privacy
+    if was.masks and not now.masks:
+        yield _describe_weakening(_MASKS, "Masks", "None")
+    if was.withholds_metrics and not now.withholds_metrics:
+        yield _describe_weakening("metrics", "Withhold", "Send")
+    if was.masks and now.masks:
+        tolerated = collusion(was, before.workflow, len(before.training_sites)).colluding_sites
+        tolerates = collusion(now, after.workflow, len(after.training_sites)).colluding_sites
+        if tolerates < tolerated:
+            yield _describe_weakening(_COLLUDING, tolerated, tolerates)
+
+
+def _describe_weakening(field: str, before: object, after: object) -> Defect:
+    return Defect("PrivacyChanged", f"spec.privacy.{field} is {after} now, but earlier rounds ran with {before}")

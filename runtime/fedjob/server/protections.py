@@ -63,14 +63,12 @@ class Protections:
 
     def resume_from(self, number: int) -> None:
         """Warn of what earlier rounds may reveal, and record the next round before any site trains in it."""
-        for message in attempt_settings.describe_changes(self._progress.earlier_privacy, self._spec):
-            self._coordinator.warn("PrivacyChanged", message)
         self.check_participants()
         if spent := self._progress.spent:
             self._coordinator.retry_while_disk_full(partial(spent.go_on_from, number, self._config.state))
 
     def check_noise(self, initial_model: Tree | None) -> None:
-        """Warn of noise that protects less, or costs more, than the job's author may expect."""
+        """Warn of noise that costs more than the job's author may expect."""
         for reason, message in spent_epsilon.warnings_of(self._spec, initial_model):
             self._coordinator.warn(reason, message)
 

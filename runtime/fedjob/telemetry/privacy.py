@@ -6,9 +6,10 @@ import math
 from collections.abc import Sequence
 
 from ..base.text.formatting import plural
-from .records import JobWarning, PrivacyStatus, RoundRecord
+from .records import JobWarning, PrivacyStatus, RoundRecord, Status
 from .warnings import TOO_MANY, TRAINED_AGAIN
 
+UNVERIFIED = "unverified: sites may have skipped the check that each record's gradient is independent of the others"
 _MOST_NAMED = 16
 
 
@@ -39,8 +40,9 @@ def notes(privacy: PrivacyStatus | None) -> list[str]:
         return []
     found = []
     if privacy.unit:
-        bound = f"epsilon {privacy.epsilon} at each site, delta {privacy.delta}"
-        found.append(f"differential privacy, unit {privacy.unit}: at most {bound}")
+        bound = f"epsilon {privacy.epsilon} at each site, delta {privacy.delta:g}"
+        caveat = f" ({UNVERIFIED})" if privacy.unverified else ""
+        found.append(f"differential privacy, unit {privacy.unit}: at most {bound}{caveat}")
     if privacy.colluding_sites is not None:
         tolerance = plural(privacy.colluding_sites, "site")
         found.append(f"secure aggregation: updates are masked (collusion tolerance: {tolerance})")
@@ -58,4 +60,13 @@ def spent(privacy: PrivacyStatus | None) -> list[str]:
     told = [f"{site} {each.epsilon}" for site, each in ranked[:_MOST_NAMED]]
     if rest := ranked[_MOST_NAMED:]:
         told.append(f"{plural(len(rest), 'more site')} {rest[0][1].epsilon}")
-    return [f"epsilon spent, at most: {', '.join(told)}"]
+    label = "epsilon spent (unverified)" if privacy.unverified else "epsilon spent"
+    return [f"{label}, at most: {', '.join(told)}"]
+
+
+def describe(status: Status) -> list[str]:
+    """Return the `notes`, what each site has `spent`, and the settings that have not applied to every round."""
+    lines = notes(status.privacy) + spent(status.privacy)
+    if status.privacy_changes:
+        lines.append(f"settings that differed between rounds: {', '.join(status.privacy_changes)}")
+    return lines

@@ -15,7 +15,7 @@ import math
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, fields, is_dataclass
+from dataclasses import dataclass, field, fields, is_dataclass, replace
 from functools import cache, lru_cache
 from pathlib import Path
 from types import UnionType
@@ -644,6 +644,7 @@ class PrivacyStatus:
 
     unit, epsilon, delta: of its differential privacy; the unit is "" without it. outside: what leaves the sites beside
     the noised or masked updates. colluding_sites: that its masks tolerate; None unless every round was masked.
+    unverified: whether sites may have trained without the probes that check what ε assumes.
     """
 
     unit: str = ""
@@ -652,6 +653,7 @@ class PrivacyStatus:
     sites: Mapping[str, SiteEpsilon] = field(default_factory=dict)
     outside: tuple[str, ...] = ()
     colluding_sites: int | None = None
+    unverified: bool = False
 
 
 @dataclass(frozen=True)
@@ -687,6 +689,11 @@ class Status:
     privacy_changes: tuple[str, ...] = ()
     external: tuple[ExternalScore, ...] = ()  # once the external validation is over
     accepted: Mapping[str, str] = field(default_factory=dict)  # each entry of spec.accept, with its meaning
+
+    def __post_init__(self) -> None:
+        # In stored runs, and from images of fedjob 0.5, only a warning records this.
+        if self.privacy and any(warning.reason == "ProbesSkipped" for warning in self.warnings):
+            object.__setattr__(self, "privacy", replace(self.privacy, unverified=True))
 
     @property
     def training_sites(self) -> tuple[SiteStatus, ...]:

@@ -12,8 +12,11 @@ from .records import JobWarning
 
 REASON = re.compile("[A-Z][A-Za-z0-9]{0,63}")
 TOO_MANY = "TooManyWarnings", "further warnings are in the log only"
+MESSAGE_REJECTED = "MessageRejected"
 TRAINED_AGAIN = "TrainedAgain"  # under differential privacy: the site has spent more than its rounds show
 MODEL_NOT_LOADED = "ModelNotLoaded"  # a site's results do not come from the global model
+REJECTION_CAUSES = frozenset({"Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey"})
+"""Why a site rejects a message of another site. It warns with the cause, which survives if its words are withheld."""
 Text = tuple[str, str]  # reason, message
 
 
@@ -22,6 +25,14 @@ def checked(reason: str, message: str) -> Text:
     if not isinstance(reason, str) or not REASON.fullmatch(reason):
         raise ValueError(f"warn({reason!r}, …): expected one CamelCase word as the reason, such as 'FewExamples'")
     return reason, one_line(str(message), WARNING_TEXT.value)
+
+
+def merged(text: Text) -> Text:
+    """Return a site's warning as the job shows it: all causes of a rejected message share one reason."""
+    reason, message = text
+    if reason not in REJECTION_CAUSES:
+        return text
+    return checked(MESSAGE_REJECTED, f"{reason}: {message}")
 
 
 def bounded(text: Text, count: int, most: int) -> Text:

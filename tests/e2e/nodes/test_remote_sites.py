@@ -467,7 +467,7 @@ def test_a_site_refuses_a_key_that_the_hub_has_swapped(far: RemoteSite) -> None:
     swapped = until("another key", lambda: (now := pins_of(far)) != pinned and now)[0]["fingerprint"]
     document = swarm.job("swapped-swarm", (near, FAR), type="Swarm", options={"peers": "Relay"})
     with far.pinning(pinned), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
-        warning = until("the refusal", lambda: warnings_of(job).get("UntrustedKey"), 120.0)
+        warning = until("the refusal", lambda: warnings_of(job).get("MessageRejected"), 120.0)
         assert warning["sites"] == [FAR]
         assert f"refused {near}: its site key {swapped} is not pinned" in warning["message"]
         until("the job to fail", lambda: job.condition("Failed")[:2] == ("True", "QuorumNotMet"))

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from fedjob.api.v1alpha1.defects import KINDS
 from fedjob.client.outbound.withheld import WARNINGS
+from fedjob.telemetry.warnings import merged
 
 from ..sources import SOURCES
 
@@ -49,7 +50,7 @@ def find_reasons():
     shared = {name: word for text in texts for name, word in _constants(text).items() if "REASON" not in name}
     for path, text in zip(SOURCES, texts, strict=True):
         shared |= {f"{path.stem}.{name}": word for name, word in _constants(text).items()}
-    found = set(WARNINGS)
+    found = {merged((reason, ""))[0] for reason in WARNINGS}
     for text in filter(re.compile("[Ww]arn").search, texts):
         constants = shared | _constants(text)
         for argument in _reason_arguments(ast.parse(text)):

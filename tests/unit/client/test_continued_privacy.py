@@ -164,7 +164,7 @@ def test_a_sum_that_cannot_be_opened_again_is_discarded_with_noise_and_else_fail
             testing.run(FedAvg(rounds=2), MODEL, clients("abc"), privacy=asked)
     else:
         result = testing.run(FedAvg(rounds=2), MODEL, clients("abc"), privacy=asked)
-        assert [each.reason for each in result.warnings] == ["RoundDiscarded"]
+        assert [each.reason for each in result.warnings] == ["TrainedAgain"]
         assert (set(result.trained.values()), len(observer.opened[1])) == ({1}, 1)
     observer.assert_safe()
 

@@ -153,6 +153,13 @@ def test_only_the_largest_epsilon_is_stated() -> None:
     assert "1.234" not in card
 
 
+def test_a_stored_run_without_probes_has_an_unverified_epsilon(tmp_path: Path) -> None:
+    noised = {"privacy": {"unit": "Record", "epsilon": 2.0, "delta": 1e-5}}
+    assert "unverified" not in card_of(copy_run(tmp_path / "probed", **noised))
+    skipped = [{"reason": "ProbesSkipped", "message": ""}]
+    assert "the limit was 2.0 (unverified" in card_of(copy_run(tmp_path, **noised, warnings=skipped))
+
+
 def test_a_card_of_a_cluster_job_names_its_images(tmp_path: Path) -> None:
     folder = copy_run(tmp_path)
     (folder / "images.json").write_text('{"trainer": "example.com/train"}')

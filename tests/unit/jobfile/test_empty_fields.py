@@ -1,16 +1,11 @@
 """A privacy setting without a value never goes unmentioned."""
 
-import json
-from datetime import UTC, datetime
-
 import pytest
 import yaml
 
 import fedjob
 from fedjob.errors import ConfigError
 from fedjob.jobfile import JobFileError, loads, parse_override, to_yaml
-from fedjob.telemetry.records import Status
-from fedjob_operator.hub_api import progress
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
@@ -77,12 +72,3 @@ def test_a_dict_gets_the_warning_too(caplog, tmp_path):
     with pytest.raises(ConfigError, match="no run"):
         fedjob.run(job, runs=tmp_path, resume=True)
     assert "spec.privacy.differential: has no value" in caplog.text
-
-
-def test_the_status_names_a_field_that_kubectl_has_applied_without_a_value():
-    applied = json.dumps(yaml.safe_load(MASKED + "    differential:\n"))
-    metadata = dict.fromkeys(("namespace", "name", "uid", "resourceVersion"), "j")
-    metadata["annotations"] = {"kubectl.kubernetes.io/last-applied-configuration": applied}
-    status = progress.manifest({"metadata": metadata}, Status(), datetime.now(UTC))["status"]
-    (warning,) = status["progress"]["warnings"]
-    assert warning["message"].startswith("spec.privacy.differential: had no value")

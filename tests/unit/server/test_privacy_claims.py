@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from fedjob import FLModel, testing
+from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
 from fedjob.local.simulation.network import Network
 from fedjob.local.simulation.script import answering, run_script
@@ -27,6 +27,7 @@ from harness.noised import privacy as noise
 pytestmark = [pytest.mark.security, pytest.mark.integration]
 
 PLAIN = Privacy()
+CHANGED = [{"reason": "PrivacyChanged"}]
 
 
 def train(model):
@@ -43,13 +44,14 @@ def attempt(tmp_path, monkeypatch):
     runs, drive = [], runner.drive
     monkeypatch.setattr(runner, "drive", lambda run, sync: (runs.append(run), drive(run, sync))[1])
 
-    def run(rounds, settings, sites="abcd"):
+    def run(rounds, settings, sites="abcd", accept=None):
         config = testing._server_config(tmp_path, FedAvg(rounds=rounds), MODEL, sites, (), Exchange(), settings)
         spec = {
             "workflow": {"rounds": rounds},
             "trainer": {"command": ["train"]},
             "sites": [{"name": site} for site in sites],
             "privacy": settings,
+            "accept": accept,
         }
         head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}}
         job = FederatedJob.model_validate({**head, "spec": spec})
@@ -81,9 +83,9 @@ def test_a_job_that_keeps_its_masks_keeps_its_statement(attempt):
 
 @pytest.mark.parametrize("settings", [(PLAIN, MASKS), (MASKS, PLAIN), (MASKS, PLAIN, MASKS, MASKS)])
 def test_masks_are_not_claimed_unless_every_round_had_them(attempt, settings):
-    *_, last = (attempt(rounds, each) for rounds, each in enumerate(settings, 1))
+    *_, last = (attempt(rounds, each, accept=CHANGED) for rounds, each in enumerate(settings, 1))
     assert last.privacy is None
-    assert "but earlier rounds ran with" in warned(last, "PrivacyChanged")[-1]
+    assert privacy.describe(last) == ["settings that differed between rounds: secureAggregation"]
     parameters = describe("job", None, last, 0, alive=False).parameters[JOB]
     assert parameters == {"privacy.secureAggregation": "(differs between rounds)"}
 
@@ -92,10 +94,17 @@ def test_the_weakest_setting_of_any_round_is_stated(attempt):
     attempt(1, masks(colluding_sites=0))
     last = attempt(2, masks(colluding_sites=2, metrics="Withhold"))
     assert last.privacy.colluding_sites == 0
-    assert warned(last, "PrivacyChanged") == [
-        "spec.privacy.metrics is Withhold now, but earlier rounds ran with Send",
-        "spec.privacy.colludingSites is 2 now, but earlier rounds ran with 0",
-    ]
+    assert (last.privacy_changes, last.warnings) == (("metrics", "colludingSites"), ())
+
+
+@pytest.mark.parametrize("weaker", [Privacy(metrics="Withhold"), MASKS, masks(metrics="Withhold", colluding_sites=0)])
+def test_a_job_does_not_resume_with_a_weaker_protection(attempt, weaker):
+    original = masks(metrics="Withhold")
+    attempt(1, original)
+    with pytest.raises(JobFailed, match=r"PrivacyChanged: .* but earlier rounds ran with"):
+        attempt(2, weaker)
+    last = attempt(2, original)
+    assert (last.privacy.colluding_sites, last.privacy_changes) == (1, ())
 
 
 def test_a_round_that_began_without_masks_counts_although_it_starts_again(attempt, monkeypatch):
@@ -116,7 +125,7 @@ def test_an_earlier_release_has_recorded_only_its_last_attempt(attempt, tmp_path
     del saved["earlierPrivacy"]
     (tmp_path / attempts.FILE).write_text(json.dumps(saved))
     last = attempt(earlier + 1, MASKS)
-    assert (last.privacy is not None, not last.warnings) == (is_claimed, is_claimed)
+    assert (last.privacy is not None, not last.privacy_changes) == (is_claimed, is_claimed)
 
 
 def test_a_site_that_joins_a_masked_job_is_named_once(attempt):

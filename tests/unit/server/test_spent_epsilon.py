@@ -124,17 +124,18 @@ def test_the_hub_shows_the_whole_epsilon_if_it_has_missed_rounds():
         assert job_view.describe_privacy({"status": {**before, "state": state}})[-1].endswith(f"a {spent}")
 
 
-def test_the_server_warns_of_noise_that_drowns_the_model_and_of_a_large_delta(served):
+def test_the_server_warns_of_noise_that_drowns_the_model_and_states_an_earlier_job(served):
     assert not served(FedAvg(rounds=1))[0].warnings
     result, run, _ = served(FedAvg(rounds=1), start={"w": np.zeros(30_000, "f4")})
     assert [each.reason for each in result.warnings] == ["NoiseDominates"]
     assert f"has {np.linalg.norm(result.params['w']):.0f}"[:-1] in result.warnings[0].message
-    for count, reasons in ((99_999, []), (100_000, ["DeltaTooLarge"])):
-        sites = [site.model_copy(update={"examples": count}) for site in run.config.job.spec.sites]
-        spec = run.config.job.spec.model_copy(update={"privacy": privacy(unit="Record"), "sites": sites})
-        assert [reason for reason, _ in spent_epsilon.warnings_of(spec, None)] == reasons
-    spec = spec.model_copy(update={"model": ModelSpec.model_validate({"initial": {"fromJob": "first"}})})
-    assert "the model of job first" in dict(spent_epsilon.warnings_of(spec, None))["InitialModelOutsideEpsilon"]
+    spec = run.config.job.spec.model_copy(update={"model": ModelSpec.model_validate({"initial": {"fromJob": "first"}})})
+    (outside,) = (
+        spent_epsilon.SpentEpsilon(spec, spent_epsilon.AttemptRounds(attempt=1), [])
+        .status([], 0, complete=True)
+        .outside
+    )
+    assert outside.endswith("in job first")
 
 
 @pytest.mark.parametrize("kind", ["FedAvg", "FedBuff"])

@@ -332,8 +332,13 @@ def test_the_same_script_trains_plainly_without_the_unit_record(asked: Privacy) 
         epoch(model, optimizer, loader)
         fedjob.send(FLModel(params=model.state_dict()))
 
-    reasons = [each.reason for each in Job(privacy=asked).run(main).warnings]
-    assert ("NotPrivate" in reasons) == (asked.differential is None)
+    accept = () if asked.differential else ("NotPrivate",)
+    assert Job(privacy=asked, accept=accept).run(main).rounds == 1
+
+
+def test_a_private_script_fails_a_job_without_noise() -> None:
+    with pytest.raises(fedjob.JobFailed, match="NotPrivate"):
+        Job(privacy=Privacy()).update()
 
 
 # --------------------------------------------------------------------------------------------- scripts that are not

@@ -5,11 +5,16 @@ import ctypes
 import itertools
 import logging
 import math
+import os
 import random
+import subprocess
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -22,9 +27,11 @@ from torch.utils.checkpoint import checkpoint
 from torch.utils.data import TensorDataset, default_collate
 
 import fedjob
-from fedjob import FLModel, LocalProtocolError
+from fedjob import JobFailed, LocalProtocolError
 from fedjob.api import FedAvg
-from harness.private_training import DEVICE, Job, close, epoch, net, privacy, records, sgd, step, with_loss
+from fedjob.local.simulation.site import Site
+from fedjob.privacy.differential_privacy.site.noised_updates import NoisedUpdates
+from harness.private_training import DEVICE, Job, close, epoch, net, privacy, records, step, with_loss
 
 pytestmark = [pytest.mark.integration, pytest.mark.security, pytest.mark.usefixtures("repeatable")]
 
@@ -325,13 +332,12 @@ def test_a_gradient_that_no_record_has_is_rejected():
         Job(Scorer).update()
 
 
-def test_a_penalty_on_the_weights_is_named_and_has_no_effect(caplog):
+def test_a_penalty_on_the_weights_is_rejected_because_it_would_have_no_effect():
     def compute(model, x, y):
         return functional.cross_entropy(model(x), y) + 0.01 * model[2].weight.square().sum()
 
-    assert close(Job().update(train(compute)), Job().update())
-    [told] = warnings_in(caplog)
-    assert told.startswith("PenaltyIgnored: a term of the loss depends on 2.weight but on no record")
+    with pytest.raises(LocalProtocolError, match=r"a term of the loss depends on 2\.weight but on no record"):
+        Job().update(train(compute))
 
 
 def test_a_record_with_an_ignored_target_causes_no_error_and_changes_no_other_gradient():
@@ -461,7 +467,7 @@ def test_a_correct_script_computes_what_it_does_without_probes(case, caplog, rep
 
     repeatable()
     monkeypatch.setattr("fedjob.training.dp_sgd.loader.PrivateLoader._probe", lambda *_, **__: ())
-    assert torch.equal(update, job.update(CORRECT[case]()))
+    assert torch.equal(update, replace(job, accept=("ProbesSkipped",)).update(CORRECT[case]()))
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
@@ -539,6 +545,43 @@ def test_probes_leave_schedules_files_and_shared_memory_alone(tmp_path, caplog):
     assert warnings_in(caplog) == []
 
 
+def test_probes_get_past_a_tracker_an_atomic_write_and_a_caught_exception(tmp_path, caplog):
+    writer = pytest.importorskip("torch.utils.tensorboard").SummaryWriter(tmp_path)
+
+    def loop(model, optimizer, loader):
+        for inputs, labels in on_device(loader):
+            squared_error(model, inputs, labels).backward()
+            writer.add_scalar("rows", len(inputs))
+            writer.flush()
+            (tmp_path / "new").write_text(str(len(inputs)))
+            (tmp_path / "new").replace(tmp_path / "rows")
+            with suppress(FileNotFoundError):
+                (tmp_path / "stop").read_text()
+            optimizer.step()
+
+    with writer:
+        assert Job().update(loop).any()
+    assert (tmp_path / "rows").read_text() == "40"
+    assert warnings_in(caplog) == []
+
+
+def test_an_exception_in_a_fork_does_not_reach_the_handlers_around_the_loop(caplog):
+    original = os.getpid()
+
+    def loop(model, optimizer, loader):
+        try:
+            for batch in loader:
+                with suppress(KeyError):
+                    assert os.getpid() == original, "in a fork"
+                step(model, optimizer, batch)
+        finally:
+            subprocess.run(["true"], check=True)
+
+    with pytest.raises(JobFailed, match="ProbesSkipped"):
+        Job().update(loop)
+    assert "raised AssertionError" in warnings_in(caplog)[0]
+
+
 def test_a_compiled_library_writes_no_file_in_a_probe(tmp_path):
     if ctypes.CDLL(None).syscall(444, 0, 0, 1) < 0:
         pytest.skip("this kernel has no Landlock")
@@ -569,22 +612,59 @@ def test_a_fault_is_found_although_the_first_step_cannot_run_in_a_fork(tmp_path)
         Job().update(train(compute))
 
 
-def test_a_script_that_hangs_in_a_fork_trains_as_usual_and_the_job_is_warned(monkeypatch, caplog):
-    def main():
-        model = net().to(DEVICE)
-        made = fedjob.private(model, sgd(model), records())
-        fedjob.receive(into=model)
-        epoch(*made, loss=lambda out, y: functional.cross_entropy(out, y) * threads.submit(float, 1).result())
-        fedjob.send(FLModel(params=model.state_dict()))
+def with_a_process(starts_at, compute=squared_error):
+    """Return a loop that starts a process before step(), in the iterations that `starts_at` selects."""
+    steps = itertools.count()
 
+    def compute_after_process(model, x, y):
+        if starts_at(next(steps)):
+            subprocess.run(["true"], check=True)
+        return compute(model, x, y)
+
+    return train(compute_after_process)
+
+
+def test_a_script_that_hangs_in_a_fork_trains_only_if_the_job_accepts_that(monkeypatch, caplog):
+    loop = with_loss(lambda out, y: functional.cross_entropy(out, y) * threads.submit(float, 1).result())
     expected = Job().update()
     monkeypatch.setattr("fedjob.training.dp_sgd.fork._IDLE_SECONDS", 0.1)
     with ThreadPoolExecutor(1) as threads:
         threads.submit(int).result()
-        result = Job().run(main)
-    assert close(Job().change(result.params), expected)
-    assert [each.reason for each in result.warnings] == ["ProbesSkipped"]
-    assert "waits for another thread" in warnings_in(caplog)[0]
+        with pytest.raises(JobFailed, match="ProbesSkipped"):
+            Job().update(loop)
+        assert "waits for another thread" in caplog.text
+        assert close(Job(accept=("ProbesSkipped",)).update(loop), expected)
+
+
+@pytest.mark.parametrize("steps", [1, 2, 6])
+def test_an_update_without_probes_is_neither_stored_nor_sent(steps, monkeypatch):
+    seen = []
+    monkeypatch.setattr(NoisedUpdates, "_write", lambda *_: seen.append("counted"))
+    monkeypatch.setattr(Site, "submit", lambda *_: seen.append("sent"))
+    with pytest.raises(JobFailed, match=r"ProbesSkipped: a: .*accept"):
+        Job(privacy=privacy(stepsPerRound=steps)).update(with_a_process(lambda _: True))
+    assert seen == []
+
+
+def test_a_system_without_probes_sends_nothing(monkeypatch):
+    monkeypatch.setattr("fedjob.training.dp_sgd.probes.sys", SimpleNamespace(platform="darwin"))
+    with pytest.raises(JobFailed, match="ProbesSkipped"):
+        Job().update()
+
+
+def test_a_later_path_that_blocks_the_probes_sends_nothing():
+    steps = itertools.count()
+
+    def compute(model, x, y):
+        return squared_error(model, x - x.mean(0) if next(steps) >= 2 else x, y)
+
+    with pytest.raises(LocalProtocolError, match="for a later path"):
+        Job(privacy=privacy(stepsPerRound=5)).update(with_a_process(lambda at: at >= 2, compute))
+
+
+def test_a_loop_that_blocks_the_probes_only_at_first_is_verified(caplog):
+    assert Job(privacy=privacy(stepsPerRound=4)).update(with_a_process(lambda at: at < 2)).any()
+    assert warnings_in(caplog) == []
 
 
 def test_a_fault_is_found_on_a_host_with_little_memory(monkeypatch, caplog):
@@ -601,8 +681,9 @@ def test_a_fault_is_found_on_a_host_with_little_memory(monkeypatch, caplog):
 
 def test_only_the_probes_of_a_model_on_an_accelerator_have_a_time_limit(monkeypatch, caplog):
     monkeypatch.setattr("fedjob.training.dp_sgd.probes._ATTEMPT_SECONDS", 0)
-    assert Job().update().any()
-    assert ("take more than 0 s" in caplog.text) == ("ProbesSkipped" in caplog.text) == (DEVICE != "cpu")
+    caplog.set_level(logging.INFO, "fedjob")
+    assert Job(accept=("ProbesSkipped",)).update().any()
+    assert ("take more than 0 s" in caplog.text) == (DEVICE != "cpu")
 
 
 def test_a_residual_connection_may_be_added_in_place():

@@ -110,7 +110,7 @@ def test_a_repeated_record_is_rejected_with_workers(case):
 
 
 def test_oversampling_is_allowed_without_the_unit_record():
-    assert Job(privacy=Privacy()).update(dataset=FILES + FILES).any()
+    assert Job(privacy=Privacy(), accept=("NotPrivate",)).update(dataset=FILES + FILES).any()
 
 
 def test_the_log_counts_equal_records_and_states_the_condition_on_splits(caplog):

@@ -103,7 +103,7 @@ def test_a_server_that_strips_keys_gets_no_plaintext(peers, uploads, monkeypatch
     with pytest.raises(JobFailed, match="QuorumNotMet"):
         testing.run(job(peers=peers, quorum=2), START, {"a": marked, "b": THREE["b"]})
     assert SECRET[:5].tobytes() not in uploads
-    assert "site a: UntrustedKey: refused b" in caplog.text
+    assert "site a: MessageRejected: UntrustedKey: refused b" in caplog.text
 
 
 def flipped(record):
@@ -210,7 +210,7 @@ def test_without_pins_the_hub_can_swap_a_key(tmp_path, monkeypatch):
 def test_a_hub_that_swaps_a_key_is_refused_under_pins(wrong, says, tmp_path, monkeypatch, caplog):
     with pytest.raises(JobFailed, match="QuorumNotMet"):
         over_wire(tmp_path, monkeypatch, pinned=True, **wrong)
-    assert any("site a: UntrustedKey: refused b" in line and says in line for line in caplog.messages)
+    assert any("site a: MessageRejected: UntrustedKey: refused b" in line and says in line for line in caplog.messages)
     assert not [file for file in (tmp_path / "work-b" / "held").iterdir() if b'[\\"a\\", \\"Train' in file.read_bytes()]
 
 

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from fedjob.jobfile.empty_fields import PROTECTIONS
+
+from ...resources.pruned_fields import pruned_fields
 from ..common.conditions import FALSE, TRUE, State
 from . import script, server_bounds, server_jobs, sites
 from .context import Context
@@ -18,13 +21,20 @@ ACCEPTED: Final = State(TRUE, "Accepted")
 def check_job(context: Context) -> State | None:
     """Return the first reason why the job cannot run."""
     return (
-        _check_exposure(context)
+        _check_protections(context)
+        or _check_exposure(context)
         or check_names(context)
         or _check_script(context)
         or script.missing_workflow(context.spec)
         or _check_gateway(context)
         or sites.admission(context.spec, context.namespace, context.seen)
     )
+
+
+def _check_protections(context: Context) -> State | None:
+    """Check that the API server has dropped no protection that was applied without a value."""
+    lines = pruned_fields(context.seen.job, lambda path: path in PROTECTIONS)
+    return State(FALSE, "Invalid", "; ".join(lines)) if lines else None
 
 
 def _check_exposure(context: Context) -> State | None:

@@ -35,7 +35,7 @@ from datetime import datetime
 
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import adoption_of, requested_claim
-from fedjob.jobfile import JobFileError, defaults, validate
+from fedjob.jobfile import JobFileError, defaults, delta, validate
 
 from ...resources import legacy
 from ...resources.observed import Observed, Raw
@@ -120,6 +120,7 @@ def read(raw: Raw) -> FederatedJob:
         "spec": raw["spec"],
         "metadata": {"name": name, "namespace": raw["metadata"]["namespace"]},
     }
+    document = delta.keep_reported(document, raw.get("status"))
     if requested_claim(raw) and not adoption_of(raw):  # the volume's record tells which defaults the job has
         return validate(document, name, defaults_version=None)
     return validate(document, name, defaults_version=defaults.version_of(raw.get("status")))

@@ -20,5 +20,6 @@ def settings_effective(raw: Raw) -> dict[str, State]:
         spec = PolicySpec.model_validate(raw["spec"], by_name=False)
     except ValidationError:  # a policy of a later version; its SiteJobs say so
         return {}
-    lines = [*pruned_fields(raw, ("spec",)), *(f"spec.{line}" for line in ineffective.settings(spec))]
+    pruned = pruned_fields(raw, lambda path: path[0] == "spec")
+    lines = [*pruned, *(f"spec.{line}" for line in ineffective.settings(spec))]
     return {_TYPE: State(FALSE, "NoEffect", ". ".join(lines))} if lines else {}

@@ -68,7 +68,22 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     # Privacy
     "ProbesSkipped": DefectKind(
         "The gradients of the records could not be checked for independence, so ε is unverified.",
-        "Remove what blocks the probes; the site's log names it.",
+        "Run on Linux, and move processes, connections and waits for other threads out of the batch loop.",
+        weakens_protection=True,
+    ),
+    "NotPrivate": DefectKind(
+        "The script calls fedjob.private, but the job adds no noise.",
+        "Set spec.privacy.differential in a new job, or train with a plain DataLoader.",
+        weakens_protection=True,
+    ),
+    "DeltaTooLarge": DefectKind(
+        "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole record.",
+        "Remove spec.privacy.differential.delta from a new job, or lower it.",
+        weakens_protection=True,
+    ),
+    "PrivacyChanged": DefectKind(
+        "The job has resumed with a weaker protection than its earlier rounds had.",
+        "Restore the setting in spec.privacy, or start a new job.",
         weakens_protection=True,
     ),
 }

@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple
 
 from pydantic import Field
 
-from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part, Sha256
+from fedjob.api.v1alpha1.fields import Broken, DnsLabel, Part, Sha256, hide_default
 from fedjob.api.v1alpha1.workflow import DEFAULT_ENCRYPTED_TYPE, Workflow, least_results
 from fedjob.api.v1alpha1.workflow_lists import MASKED, NOISED
 
@@ -33,7 +33,12 @@ class Differential(Part):
     )
     epsilon: float = Field(ge=0.1, le=1000, description="Privacy loss ε of the whole job, at each site.")
     delta: float = Field(
-        default=1e-5, ge=1e-12, le=0.1, description="δ of the guarantee. Keep it below 1 / examples of every site."
+        default=1e-5,
+        ge=1e-12,
+        le=0.1,
+        json_schema_extra=hide_default,
+        description="δ of the guarantee. With the unit Record, it must be below 1 / examples of every site. Default: "
+        "1e-5 or, with that unit, 1 / (10 × examples of the largest site) if that is less.",
     )
     clip: float = Field(
         default=1.0,

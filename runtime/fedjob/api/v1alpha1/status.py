@@ -55,6 +55,9 @@ class JobPrivacy(Part):
     unit: Word | None = Field(default=None, description="Unit of differential privacy: Record or Site.")
     epsilon: Amount | None = Field(default=None, description="The job's ε, which no site exceeds.")
     delta: Amount | None = Field(default=None, description="δ of each ε here.")
+    unverified: bool | None = Field(
+        default=None, description="True if sites may have trained without the probes that check what ε assumes."
+    )
     spent: tuple[SiteEpsilon, ...] | None = Field(
         default=None, strict=False, max_length=256, description="What each site has spent."
     )
@@ -62,7 +65,7 @@ class JobPrivacy(Part):
         default=None,
         strict=False,
         max_length=8,
-        description="What the job reveals outside ε, with metrics: Send. Without differential privacy: what secure "
+        description="What the job reveals outside ε. Without differential privacy: what secure "
         "aggregation leaves unmasked, besides metrics.",
     )
     colluding_sites: Count | None = Field(

@@ -10,10 +10,6 @@ MISSING = (
     "spec.privacy.differential.unit is Record, but the script does not train privately: call `model, optimizer, loader "
     "= fedjob.private(model, optimizer, dataset)` and train with these, or use the unit Site"
 )
-PROBES_SKIPPED = (
-    "the probe steps could not run, so fedjob has not checked that the records' gradients are independent, which "
-    "epsilon assumes; the site's log has the cause"
-)
 
 
 class PrivateTraining(Protocol):

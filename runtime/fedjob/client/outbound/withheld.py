@@ -12,11 +12,11 @@ from typing import Any
 
 from ...base.failure import Failure
 from ...model.task_kinds import ADDED, AT_REST, TaskKind
-from ...telemetry.warnings import TRAINED_AGAIN
+from ...telemetry.warnings import REJECTION_CAUSES, TRAINED_AGAIN
 from ...workflows.decentralized import leader
 from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
 from ...workflows.updates import STATE_LOST
-from .private_training import MISSING, PROBES_SKIPPED
+from .private_training import MISSING
 
 TEXT = "the site's policy keeps the text in its log (limits.exchange.lastWords)"
 NO_MODEL = "the script offers no model: call fedjob.init(model.state_dict()), or set spec.model.initial"
@@ -29,35 +29,31 @@ NOT_ANSWERED = (
 )
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
-_UNTRUSTED = frozenset({
-    "Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey",
-})  # fmt: skip
-WARNINGS = _UNTRUSTED | frozenset({
+WARNINGS = REJECTION_CAUSES | frozenset({
     "GpuUnusable", "IntegersUnchanged", "MetricLeftOut",
-    "MetricReplaced", "MetricsWithheld", "NotPrivate",
+    "MetricReplaced", "MetricsWithheld",
     "OptimizerReset", "StateNotRestored",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "ScoresLeftOut",
-    "PenaltyIgnored", "ProbesSkipped", "TaskNotAnswered",
+    "TaskNotAnswered",
     "ReferenceUnchecked",
     "WeightsRounded", "NoRoomForDeltas",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 _FIXED_WARNINGS = {
-    "ProbesSkipped": PROBES_SKIPPED,
     "TaskNotAnswered": NOT_ANSWERED,
 }
-WARNINGS_UNDER_NOISE = dict.fromkeys([*_UNTRUSTED, "GpuUnusable"], UNDER_NOISE) | {
+WARNINGS_UNDER_NOISE = dict.fromkeys([*REJECTION_CAUSES, "GpuUnusable"], UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
     "tensor a float if it must be trained",
     **_FIXED_WARNINGS,
 }
 """Those of them that no data can cause, each with the text that leaves."""
-_REASONS = _UNTRUSTED | frozenset({
+_REASONS = REJECTION_CAUSES | frozenset({
     BAD_BATCH, INTERRUPTED, leader.LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
     "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster", "DataChanged",
 })  # fmt: skip
-_REASONS_UNDER_NOISE = _UNTRUSTED | {"AlreadyOpened", "BadRoster"}
+_REASONS_UNDER_NOISE = REJECTION_CAUSES | {"AlreadyOpened", "BadRoster"}
 
 
 def declined(why: Failure | str, sites: Collection[str]) -> Failure | str:

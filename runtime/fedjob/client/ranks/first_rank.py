@@ -16,7 +16,7 @@ from ...algorithms import algorithm_for, name_at_sites
 from ...api.config import SiteConfig
 from ...base.environment import CODE_FOLDER
 from ...base.sibling_files import read_from
-from ...errors import FedJobError
+from ...errors import FedJobError, LocalProtocolError
 from ...model import FLModel
 from ...model.header import Header
 from ...model.inputs import Inputs
@@ -168,20 +168,36 @@ class FirstRank(Rank):
     def send(self, result: Result) -> tuple[Receipt, Result]:
         result = self._complete(result)
         result = self._round_if_wider(result)
-        announce, parts = self._encode_result(result)
+        if self._is_held_back:  # encoding would store a noised update, which a resumed job would send
+            return self._await_failure(), result
+        try:
+            announce, parts = self._encode_result(result)
+        except LocalProtocolError:
+            if not self._is_held_back:
+                raise
+            return self._await_failure(), result  # an error would end the script before its defect is known
         announce.header = add_to_header(announce.header, self._find_inputs(result))
         if result.scores:
             announce.header = self._scores.within(announce.header, self._protect_scores(result))
         for observer in self._observers:
             observer.on_send(result, parts)
-        if self._has_defect and self.has_further_tasks:  # else the resident client holds the result back
-            self._top.wait_for(lambda _: None)  # raises JobFailed once the server has the report
-            return Receipt(False, "PastRound", "the job has completed without this result"), result
+        if self._is_held_back:
+            return self._await_failure(), result
 
         verdict = self._top.submit(announce, parts)
         if result.model.keep is not None and not verdict.accepted:
             kept_state.drop(self._config.work, result.task.key)
         return _receipt_of(verdict), result
+
+    @property
+    def _is_held_back(self) -> bool:
+        """Whether a defect keeps results here. If the script starts for each task, the resident client keeps them."""
+        return self._has_defect and self.has_further_tasks
+
+    def _await_failure(self) -> Receipt:
+        """Raise JobFailed once the server has the report of the defect, unless the job is complete by then."""
+        self._top.wait_for(lambda _: None)
+        return Receipt(False, "PastRound", "the job has completed without this result")
 
     def _complete(self, result: Result) -> Result:
         """Return a result under the names of the global model, and with metrics if scores are all that it has."""

@@ -16,7 +16,7 @@ import yaml
 from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
-from ...jobfile import Override, default_image, defaults, load, synthetic_data, validate
+from ...jobfile import Override, default_image, defaults, delta, load, synthetic_data, validate
 from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
@@ -146,6 +146,7 @@ def stored(job: Mapping[str, Any]) -> FederatedJob:
     """Parse a job of a cluster, without its status and submitter. Raises JobFileError."""
     name = job["metadata"]["name"]
     document = {**{key: job[key] for key in ("apiVersion", "kind", "spec")}, "metadata": {"name": name}}
+    document = delta.keep_reported(document, job.get("status"))
     return validate(document, name, defaults_version=defaults.version_of(job.get("status"))).anonymous()
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ...api.v1alpha1.names import FEDERATED_JOB
 from ...base.files import atomic_write
-from ...jobfile import JobFileError, defaults, validate
+from ...jobfile import JobFileError, defaults, delta, validate
 from ...jobfile.load import dumped
 from ...telemetry import stored_report
 from ...telemetry.records import (
@@ -100,6 +100,7 @@ def _write_job(job: Raw, folder: Path) -> None:
         "metadata": metadata,
         "spec": job["spec"],
     }
+    document = delta.keep_reported(document, job.get("status"))
     with contextlib.suppress(JobFileError):  # an invalid job has not run
         parsed = validate(document, defaults_version=defaults.version_of(job.get("status")))
         document = defaults.write_out(parsed, document)

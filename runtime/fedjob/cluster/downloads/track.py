@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ...api import FederatedJob
-from ...jobfile import JobFileError, defaults, validate
+from ...jobfile import JobFileError, defaults, delta, validate
 from ...results.trackers.source import RunFolder
 from ...results.trackers.target import Target
 from ...telemetry.records import STATUS_FILE
@@ -59,6 +59,7 @@ def _as_its_server_has_it(raw: Raw) -> FederatedJob | None:
     """Return the job with the parameters that its sidecar sends; None if only a later version can read it."""
     metadata = {key: raw["metadata"][key] for key in ("name", "namespace")}
     document = {**{key: raw[key] for key in ("apiVersion", "kind", "spec")}, "metadata": metadata}
+    document = delta.keep_reported(document, raw.get("status"))
     try:
         job = validate(document, defaults_version=defaults.version_of(raw.get("status")))
     except JobFileError:

@@ -12,10 +12,13 @@ from dataclasses import dataclass
 import yaml
 
 from ...api import JobSpec
+from ...api.v1alpha1.defects import KINDS
 from ...base.text.formatting import metric_text, plural
 from ...base.text.sanitize import one_line
+from ...jobfile.delta import find_large_deltas
 from ...telemetry import missing_sites
 from ...telemetry.coverage import describe_interval, metric_sites
+from ...telemetry.privacy import UNVERIFIED
 from ...telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
 from .lineage import Lineage
 
@@ -30,8 +33,7 @@ _CAVEATS = {
     "single site's update despite secure aggregation.",
     "CoarseUpdates": "Updates had 16 bits or fewer and unequal weights, so the server may have been able to recover "
     "them despite secure aggregation.",
-    "DeltaTooLarge": "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole "
-    "record.",
+    "NotPrivate": "The script was written for differential privacy, but the job added no noise.",
 }
 _TO_FILL_IN = {
     "Intended use": "the task, the intended users, and uses that are out of scope",
@@ -223,6 +225,8 @@ def _describe_protections(run: Run) -> Iterator[str]:
         yield "ε does not cover what the base model had already learned from the same data."
     warned = {warning.reason for warning in run.status.warnings}
     yield from (caveat for reason, caveat in _CAVEATS.items() if reason in warned)
+    if find_large_deltas(run.spec):
+        yield KINDS["DeltaTooLarge"].meaning
     if not privacy.unit:
         yield "Without differential privacy, the model may reveal information about its training data."
 
@@ -241,10 +245,11 @@ def _describe_differential_privacy(run: Run, privacy: PrivacyStatus) -> dict[str
     # Only the largest: the ε of a site can reveal its size.
     spent = max((site.epsilon for site in privacy.sites.values()), default=privacy.epsilon)
     scope = "the whole job, including any rounds after this model" if run.is_best else "the whole job"
+    caveat = f" ({UNVERIFIED})" if privacy.unverified else ""
     return {
         "Differential privacy": f"unit {_UNITS.get(privacy.unit, privacy.unit)}",
-        "ε spent": f"at most {spent} at each site over {scope}; the limit was {privacy.epsilon}",
-        "δ": str(privacy.delta),
+        "ε spent": f"at most {spent} at each site over {scope}; the limit was {privacy.epsilon}{caveat}",
+        "δ": f"{privacy.delta:g}",
     }
 
 

@@ -18,6 +18,7 @@ from fedjob.results.report.scripts import ChangedFile, changed_files
 from fedjob.results.report.series import Point
 from fedjob.telemetry import coverage, missing_sites
 from fedjob.telemetry.privacy import rounded_up
+from fedjob.telemetry.records import PrivacyStatus
 
 _SETTINGS = 3  # with more differences, none explains a curve by itself
 _SETTING_CHARACTERS = 24
@@ -120,12 +121,7 @@ class Comparison:
 
     def privacy_columns(self) -> list[Column]:
         """Return the largest ε that a site has spent, if any run has differential privacy."""
-        cells = tuple(
-            (f"{rounded_up(max(site.epsilon for site in p.sites.values())):g}", f"{p.unit}, δ = {p.delta}")
-            if (p := run.outcome.status.privacy) and p.sites
-            else ("", "")
-            for run in self.runs
-        )
+        cells = tuple(_describe_spent_epsilon(run.outcome.status.privacy) for run in self.runs)
         return [Column("spent ε", cells)] if any(value for value, _ in cells) else []
 
     def statistics_columns(self) -> list[Column]:
@@ -276,3 +272,12 @@ def _site_count(run: ComparedRun) -> int | None:
 
 def _by_runs(names: Iterable[str]) -> list[str]:
     return [name for name, _ in Counter(names).most_common()]
+
+
+def _describe_spent_epsilon(privacy: PrivacyStatus | None) -> tuple[str, str]:
+    """Return the largest ε that a site has spent, and the note below it."""
+    if privacy is None or not privacy.sites:
+        return "", ""
+    spent = rounded_up(max(site.epsilon for site in privacy.sites.values()))
+    caveat = ", unverified" if privacy.unverified else ""
+    return f"{spent:g}", f"{privacy.unit}, δ = {privacy.delta:g}{caveat}"

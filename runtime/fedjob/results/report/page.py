@@ -115,7 +115,7 @@ def render(outcome: Outcome, job_file: str = "") -> str:
         restarts=any(site.status.restarts for site in outcome.sites),
         updated=_time_text(outcome.status.updated_at),
         missed=_missed_text,
-        privacy=privacy.notes(outcome.status.privacy) + privacy.spent(outcome.status.privacy),
+        privacy=privacy.describe(outcome.status),
         job_file=job_file,
     )
 

@@ -37,8 +37,9 @@ def epsilon_charts(outcome: Outcome) -> list[Chart]:
         data, keys = [site_line(outcome, index, points) for index, points in lines.items()], site_keys(outcome)
     yaxis = {"title": {"text": "ε"}, "range": [0, 1.05 * privacy.epsilon]}
     layout = {"xaxis": round_axis(outcome.rounds[-1].round + 1), "yaxis": yaxis}
-    note = f"At most, after each round; δ = {privacy.delta}."
-    return [Chart("Spent ε", note, tuple(keys), {"data": data, "layout": layout})]
+    note = f"At most, after each round; δ = {privacy.delta:g}."
+    title = "Spent ε (unverified)" if privacy.unverified else "Spent ε"
+    return [Chart(title, note, tuple(keys), {"data": data, "layout": layout})]
 
 
 def _spent_after(multiplier: float, sample_rate: float, steps: int, delta: float, trainings: int) -> float:

@@ -48,6 +48,8 @@ def describe(name: str, job: FederatedJob | None, status: Status, started: float
     facts |= {"reason": "" if alive else status.reason, "model_digest": "" if alive else status.model.digest}
     if status.privacy and status.privacy.sites and not alive:
         facts["epsilon_spent"] = str(max(each.epsilon for each in status.privacy.sites.values()))
+    if status.privacy and status.privacy.unverified:
+        facts["epsilon_status"] = "unverified"
     runs: dict[str, Parameters] = {JOB: {}, **{site.name: {} for site in status.sites}}
     times = milliseconds(started), 0 if alive else milliseconds(status.updated_at)
     found = runs | (parameters(job) if job else {})

@@ -16,6 +16,7 @@ from typing import Any
 
 from ...api import FederatedJob, JobSpec
 from ...api.config import ServerConfig
+from ...api.defects import explain, is_accepted
 from ...api.v1alpha1.defects import KINDS
 from ...base.files import atomic_write, remove_temporary
 from ...base.text.formatting import round_text
@@ -95,6 +96,7 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     earlier = _privacy_until_now(config, last)  # before an open round is discarded
     if last is not None:
         what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
+        _require_same_protections(config, last)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
         what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
     if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
@@ -111,6 +113,16 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
     write(config.state, Attempt(config.attempt, config.job, _join_workflow_code(config), began_again, scripts, earlier))
+
+
+def _require_same_protections(config: ServerConfig, last: Attempt) -> None:
+    """Raise JobFailed if a job that has completed rounds resumes with a weaker protection, and does not accept that."""
+    if not (config.run / HISTORY_FILE).exists():
+        return
+    spec = config.job.spec
+    weakenings = attempt_settings.find_weakenings(last.job.spec, spec)
+    if unaccepted := [defect for defect in weakenings if not is_accepted(spec.accept, defect)]:
+        raise explain(unaccepted, spec.accept)
 
 
 def _may_have_unusable_updates(spec: JobSpec, last: Attempt | None, scripts: str) -> bool:

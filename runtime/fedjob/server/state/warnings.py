@@ -11,7 +11,7 @@ from pathlib import Path
 from ...api.limits import SERVER_WARNINGS, SITE_WARNINGS, STATUS_WARNINGS
 from ...base.files import atomic_write, remove_temporary
 from ...telemetry.records import JobWarning, from_json, to_json
-from ...telemetry.warnings import Text, bounded, checked, varied
+from ...telemetry.warnings import Text, bounded, checked, merged, varied
 
 log = logging.getLogger(__name__)
 WARNINGS_FILE = "warnings.json"
@@ -35,6 +35,8 @@ class Warnings:
     def add(self, reason: str, message: str, site: str = "") -> None:
         """Add a warning of a site, or of the server. Raises ValueError as `checked` does."""
         text = checked(reason, message)
+        if site:
+            text = merged(text)
         with self._lock:
             if site in self._sites.get(text, ()):
                 return

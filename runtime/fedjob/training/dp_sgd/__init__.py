@@ -15,15 +15,13 @@ from torch.utils.data import DataLoader, Subset
 
 from ... import client as api
 from ...api.config import Noise
+from ...api.defects import Defect
 from ...api.v1alpha1.privacy import DEFAULT_BATCH_SIZE
 from ...errors import ConfigError
 from . import arguments, repeats
 
 log = logging.getLogger("fedjob")
-_PLAIN = (
-    "the script calls fedjob.private, but the job has no spec.privacy.differential; it trains without clipping and "
-    "noise"
-)
+_PLAIN = "the script calls fedjob.private, but the job has no spec.privacy.differential, so it would add no noise"
 _SPLIT = (
     "the dataset is a Subset; epsilon holds if its split depends on each record alone, as with a hash of the record's "
     "ID, but not after random_split with a seed. fedjob cannot check this"
@@ -46,8 +44,9 @@ def private(
     arguments.check(model, optimizer, dataset, loss_reduction, batch_size, micro_batches, options)
     client = api.joined()
     if (noise := client.config.noise) is None or noise.unit != "Record":
-        if noise is None and not client.config.evaluate_only:
-            client.warn("NotPrivate", _PLAIN)
+        trains = client.config.workflow["rounds"] > 0 and not client.config.evaluate_only
+        if noise is None and trains:
+            client.report_defect(Defect("NotPrivate", _PLAIN))
         size = -(-(batch_size or DEFAULT_BATCH_SIZE) // micro_batches)
         return model, optimizer, DataLoader(dataset, size, shuffle=True, **options)
     arguments.check_job(noise, client.ranks.world_size, batch_size)
@@ -58,7 +57,7 @@ def private(
     from .steps import Steps
 
     if not isinstance(steps := client.private_training, Steps):
-        client.train_privately(steps := Steps(noise, client.warn))
+        client.train_privately(steps := Steps(client.config, client.report_defect))
         _mind_size(len(dataset), noise)
         if isinstance(dataset, Subset):
             log.info(_SPLIT)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 _SEVERAL = "several records"  # a step on one record cannot show how the script combines them
+_MOST_FAILURES = 3  # in a row: a loop may block the probes only in some iterations
 
 
 @dataclass(frozen=True)
@@ -28,14 +29,23 @@ class Coverage:
     """The paths that have been probed in this process, and the step that is due.
 
     has_tried, has_probed: probes have started, and have run to their end. too_slow: sizes of probes that timed out.
+    obstacle: why the last probes that failed could not run. has_given_up: a path stays unchecked for good.
     """
 
     def __init__(self) -> None:
         self.due: TakenStep | None = None
         self.has_probed = False
         self.has_tried = False
+        self.has_given_up = False
+        self.obstacle = ""
         self.too_slow: set[int] = set()
         self._probed: set[str] = set()
+        self._failures = 0
+
+    @property
+    def is_verified(self) -> bool:
+        """Whether probes have run, and none that was due has been blocked since."""
+        return self.has_probed and not self.has_given_up and self._failures == 0
 
     def consider(self, step: TakenStep) -> None:
         """Make a step the due one if it has more unseen calls."""
@@ -47,11 +57,18 @@ class Coverage:
     def settle(self, step: TakenStep) -> None:
         """Note that a step has been probed."""
         self.has_probed = True
-        self.dismiss(step)
+        self._dismiss(step)
 
-    def dismiss(self, step: TakenStep) -> None:
-        """Stop asking for probes of a step's path."""
+    def count_failure(self, step: TakenStep) -> None:
+        """Note that the probes of the due step could not run before a batch. It stays due for a few more batches."""
+        self._failures += 1
+        if self._failures == _MOST_FAILURES:
+            self.has_given_up = True
+            self._dismiss(step)
+
+    def _dismiss(self, step: TakenStep) -> None:
         self._probed |= step.path
+        self._failures = 0
         self.due = None
 
     def _rank(self, step: TakenStep) -> tuple[bool, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import io
 import os
 import pickle
@@ -10,6 +11,7 @@ import signal
 import sys
 import time
 import warnings
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType
@@ -18,6 +20,7 @@ from typing import Any, NoReturn
 from .isolation import isolate
 
 _IDLE_SECONDS = 10  # without CPU time: the copy waits for a thread, and a fork has none
+_INSTRUCTION_BYTES = 2
 
 
 class Fork:
@@ -65,8 +68,8 @@ class Fork:
             while True:
                 values.append(pickle.load(received))
         if values and isinstance(values[-1], str):
-            self.cause = values.pop()
-        return values
+            self.cause = values[-1]
+        return [value for value in values if not isinstance(value, str)]
 
     def _wait(self, deadline: float) -> bool:
         """Wait until the pipe has data or is closed. Return False if the copy stands still."""
@@ -87,18 +90,48 @@ class Fork:
             end_copy()
 
     def _watch_exceptions(self) -> None:
-        """Keep an exception from unwinding into the script's handlers, which may clean up what the original needs."""
+        """Keep an exception from unwinding into the script's handlers, which may clean up what the original needs.
+
+        The handlers of blocks that the copy itself enters run as usual.
+        """
         sys.settrace(lambda *_: None)
         frame: FrameType | None = sys._getframe()
         while frame is not None:
             if not frame.f_globals.get("__name__", "").startswith(__package__ or ""):
-                frame.f_trace = self._end_at_exception
+                frame.f_trace = self._guard_handlers(frame)
             frame = frame.f_back
 
-    def _end_at_exception(self, frame: FrameType, event: str, argument: Any) -> Any:
-        if event == "exception" and not issubclass(argument[0], StopIteration | GeneratorExit):
-            self._abort(f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno} raised {argument[1]!r}")
-        return self._end_at_exception
+    def _guard_handlers(self, watched: FrameType) -> Callable[[FrameType, str, Any], Any]:
+        """Return a trace function that ends the copy before any handler that encloses a frame's present position."""
+        inherited = _find_handlers(watched)
+        cause = ""
+
+        def trace(frame: FrameType, event: str, argument: Any) -> Any:
+            nonlocal cause
+            if event == "exception" and not issubclass(argument[0], StopIteration | GeneratorExit):
+                cause = f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno} raised {argument[1]!r}"
+                if _find_handlers(frame) <= inherited:
+                    self._abort(cause)
+                self.report(cause)  # the handler may skip the step
+            # A handler that passes an exception on causes no event. The next one's line begins within two instructions.
+            if event == "line" and cause and inherited & {frame.f_lasti, frame.f_lasti - _INSTRUCTION_BYTES}:
+                self._abort(cause)
+            return trace
+
+        return trace
+
+
+def _find_handlers(frame: FrameType) -> set[int]:
+    """Return the offsets of the exception handlers that enclose a frame's present instruction."""
+    entries = dis.Bytecode(frame.f_code).exception_entries  # type: ignore[attr-defined]
+    handlers: set[int] = set()
+    offset = frame.f_lasti
+    while True:
+        target = next((entry.target for entry in entries if entry.start <= offset < entry.end), None)
+        if target is None or target in handlers:
+            return handlers
+        handlers.add(target)
+        offset = target
 
 
 def end_copy() -> NoReturn:

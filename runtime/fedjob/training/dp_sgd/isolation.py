@@ -17,6 +17,7 @@ import signal
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from functools import reduce
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,14 @@ _EFFECTS = (
     "os.rmdir", "os.symlink", "os.system", "os.truncate", "os.utime", "shutil.", "socket.connect", "socket.send",
     "sqlite3.", "subprocess.",
 )  # fmt: skip
+_SKIPPED_CALLS = {
+    "os": ("fsync", "mkdir", "remove", "rename", "replace", "unlink", "utime"),
+    "torch": ("save",),
+    "torch.utils.tensorboard.writer": ("FileWriter.add_event", "FileWriter.flush"),
+    "tensorboardX.writer": ("FileWriter.add_event", "FileWriter.flush"),
+    "mlflow": ("log_metric", "log_metrics", "MlflowClient.log_metric", "MlflowClient.log_batch"),
+    "wandb": ("log", "sdk.wandb_run.Run.log"),
+}
 
 
 def isolate(kept_descriptor: int, abort: Callable[[str], object]) -> None:
@@ -52,6 +61,7 @@ def isolate(kept_descriptor: int, abort: Callable[[str], object]) -> None:
 
     _unshare_memory(libc)
     _discard_output(kept_descriptor)
+    _skip_calls()
     _forbid_native_writes(libc)
 
     def end_at_effects(event: str, arguments: tuple[Any, ...]) -> None:
@@ -115,8 +125,16 @@ def _discard_output(kept_descriptor: int) -> None:
         return open_file(file, mode, *args, **kwargs)
 
     builtins.open = io.open = open_to_discard
-    for module, name in ((os, "mkdir"), (os, "fsync"), (torch, "save")):
-        setattr(module, name, lambda *_, **__: None)
+
+
+def _skip_calls() -> None:
+    """Let the functions that only save or log something do nothing, in the modules that the script has imported."""
+    for module, paths in _SKIPPED_CALLS.items():
+        for path in paths if module in sys.modules else ():
+            *parents, name = path.split(".")
+            with suppress(AttributeError):  # another release of the library
+                owner = reduce(getattr, parents, sys.modules[module])
+                setattr(owner, name, lambda *_, **__: None)
 
 
 def _forbid_native_writes(libc: ctypes.CDLL) -> None:

@@ -78,7 +78,7 @@ class PrivateLoader:
         for (rows, part), records in zip(drawn, loader, strict=True):
             step = TakenStep(self.dataset, rows or [0], random_state.read())
             if coverage.due:
-                yield from self._probe(coverage.due, is_last_try=True)
+                yield from self._probe(coverage.due, counts_failure=True)
             elif not coverage.has_tried:
                 yield from self._probe(step)
             self._open(step, records, part, is_stand_in=not rows)
@@ -100,7 +100,7 @@ class PrivateLoader:
         is_last = part == self._micro_batches - 1
         self._steps.open(Batch(self._optimizer, records, len(step.rows), take_part, completes_sample=is_last))
 
-    def _probe(self, step: TakenStep, *, is_last_try: bool = False) -> Iterator[Any]:
+    def _probe(self, step: TakenStep, *, counts_failure: bool = False) -> Iterator[Any]:
         """Probe a step. A script may fail in a fork only in its first iteration, or past the end of a pass."""
         coverage = self._steps.coverage
         coverage.has_tried = True
@@ -108,11 +108,12 @@ class PrivateLoader:
             with self._steps.remembering_faults():
                 outcome = yield from self._prober.run(step)
         except ProbeError as error:
-            if is_last_try:
-                log.warning("cannot run the probe steps: %s; this path through the loop stays unchecked", error)
-                coverage.dismiss(step)
-            else:
-                log.info("cannot run the probe steps: %s; retrying before the next batch", error)
+            log.info("cannot run the probe steps: %s", error)
+            coverage.obstacle = str(error)
+            if counts_failure:
+                coverage.count_failure(step)
+            if coverage.has_given_up:
+                self._steps.report_unverified()
         else:
             if missed := step.calls - outcome.whole.calls:
                 log.info("the probes took another path than the step, without %s", ", ".join(sorted(missed)))

@@ -79,8 +79,8 @@ _LOST = (
     "layers the same parameter"
 )
 _PENALTY = (
-    "a term of the loss depends on {} but on no record, and has no effect in private training; use the optimizer's "
-    "weight_decay, or correction.attach for FedProx"
+    "a term of the loss depends on {} but on no record, so private training would ignore it; remove it, and use the "
+    "optimizer's weight_decay, or correction.attach for FedProx"
 )
 
 
@@ -278,7 +278,7 @@ class Prober:
         if lost:
             raise reject(_LOST.format(listed([trained[at] for at in lost])))
         if penalized:
-            self._steps.warn("PenaltyIgnored", _PENALTY.format(listed([trained[at] for at in penalized])))
+            raise reject(_PENALTY.format(listed([trained[at] for at in penalized])))
 
 
 def _pack(records: list[Any]) -> bytes:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ...api.config import Noise
-from ...client.outbound.private_training import PROBES_SKIPPED
+from ...api.config import SiteConfig
+from ...api.defects import Defect, is_accepted
 from ...errors import LocalProtocolError
 from ...tensors.tree import Tree
 from .coverage import Coverage
@@ -16,11 +17,13 @@ from .dataflow import RecordTrace
 from .fork import end_copy
 from .losses import LossWatch, OutsideLeaves
 from .provenance import Provenance
+from .rejection import reject
 from .survey import Surveyor
 
 if TYPE_CHECKING:
     from .optimizer import PrivateOptimizer
 
+log = logging.getLogger("fedjob")
 _NO_ROUND = "the private loader works only in a round of training: call fedjob.receive() first"
 _SPENT = (
     "the round's {} steps are taken: one pass over the private loader is a round; for more steps, raise "
@@ -38,6 +41,11 @@ _NO_BATCH = (
 _TOO_FEW = (
     "the round has {} of its {} private steps; pass over the whole loader of fedjob.private, or lower "
     "spec.privacy.differential.stepsPerRound: when training stops must not depend on the data"
+)
+_UNVERIFIED = "the probe steps cannot run, so epsilon is unverified: {}"
+_UNVERIFIED_BRANCH = (
+    "the probe steps cannot run for a later path through the loop, so epsilon is unverified: {}. Move that code out of "
+    "the batch loop. If this is intended, add {{reason: ProbesSkipped}} to spec.accept"
 )
 _TRACED_BATCHES = 2  # of each round: a trace slows every operation
 
@@ -59,13 +67,18 @@ class Batch:
 
 
 class Steps:
-    """The `PrivateTraining` of a client. All its optimizers and loaders share one count. warn: see `Client.warn`."""
+    """The `PrivateTraining` of a client. All its optimizers and loaders share one count.
 
-    def __init__(self, noise: Noise, warn: Callable[[str, str], None]) -> None:
-        self.warn = warn
+    report_defect: see `Client.report_defect`.
+    """
+
+    def __init__(self, config: SiteConfig, report_defect: Callable[[Defect], None]) -> None:
+        assert config.noise is not None
+        self._config = config
+        self._report_defect = report_defect
         self.coverage = Coverage()
         self.surveyor = Surveyor()
-        self._per_round = noise.steps_per_round
+        self._per_round = config.noise.steps_per_round
         self._allowed = self._taken = self._opened = 0
         self._provenance = Provenance()
         self._trace = RecordTrace()
@@ -189,8 +202,26 @@ class Steps:
         if self._taken != self._per_round:
             raise LocalProtocolError(_TOO_FEW.format(self._taken, self._per_round))
         self._provenance.check(params, received)
-        if not self.coverage.has_probed:
-            self.warn("ProbesSkipped", PROBES_SKIPPED)
+        if not self.coverage.is_verified:
+            self.report_unverified()
+        if self._fault is not None:
+            raise self._fault
+
+    def report_unverified(self) -> None:
+        """Keep every later update from leaving, unless the job accepts steps without probes.
+
+        Raises LocalProtocolError if only a later path is unchecked.
+        """
+        obstacle = self.coverage.obstacle
+        defect = Defect("ProbesSkipped", _UNVERIFIED.format(obstacle), self._config.site)
+        if is_accepted(self._config.accept, defect):
+            log.info("%s; the job accepts this", defect.message)
+            return
+        if self.coverage.has_probed:  # the path may depend on the data, so the server must not learn the cause
+            self._fault = reject(_UNVERIFIED_BRANCH.format(obstacle))
+            raise self._fault
+        self._fault = reject(defect.message)
+        self._report_defect(defect)
 
     def drop(self, batch: Batch) -> None:
         """Stop waiting for the step of this batch, if it is the latest."""

@@ -204,7 +204,9 @@ def _describe_noise(spec: SiteJobSpec) -> str:
     if noise is None:
         return "none (no differential privacy)"
     protected = "each record" if noise.unit == "Record" else "the site's data as a whole"
-    return f"differential privacy for {protected}: ε {noise.epsilon:g} at δ {noise.delta:g} over the whole job"
+    may_skip_probes = noise.unit == "Record" and any(entry.reason == "ProbesSkipped" for entry in spec.accept or ())
+    caveat = ", UNVERIFIED" if may_skip_probes else ""
+    return f"differential privacy for {protected}: ε {noise.epsilon:g} at δ {noise.delta:g} over the whole job{caveat}"
 
 
 def _describe_clipping(spec: SiteJobSpec) -> str:

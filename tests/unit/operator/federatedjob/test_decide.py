@@ -263,6 +263,17 @@ def test_a_deleted_job_loses_its_sites_and_leaves_the_rest_to_the_garbage_collec
     assert world.writes == ["delete SiteJob"] * 2
 
 
+@pytest.mark.parametrize(("field", "reason"), [("differential", "Invalid"), ("colludingSites", "Accepted")])
+def test_a_protection_that_kubectl_has_applied_without_a_value_stops_the_job(world: Any, field: str, reason: str):
+    key = world.submit()
+    applied = f'{{"spec": {{"privacy": {{"{field}": null}}}}}}'
+    metadata = world.objects[(names.FEDERATED_JOB.name, key.namespace, key.name)]["metadata"]
+    metadata["annotations"] = {"kubectl.kubernetes.io/last-applied-configuration": applied}
+    world.settle()
+    assert world.condition(key, "Accepted")[1] == reason
+    assert bool(world.jobs(SERVER)) == (reason == "Accepted")
+
+
 def test_external_exposure_is_unsupported(world: Any) -> None:
     key = world.submit(server={"exposure": {"type": "LoadBalancer"}})
     world.settle()

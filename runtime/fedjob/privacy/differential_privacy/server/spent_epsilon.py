@@ -88,7 +88,9 @@ class SpentEpsilon:
             spent = epsilon([mechanism(noise, self._trainings(site, complete=complete))], asked.delta)
             bound = rounded_up(spent) if self._known and not left_out and site not in uncounted else math.inf
             sites[site] = SiteEpsilon(min(bound, asked.epsilon), *mechanism(noise, 1))
-        return PrivacyStatus(asked.unit, asked.epsilon, asked.delta, sites, tuple(_outside(spec)), colluding)
+        unverified = asked.unit == "Record" and any(entry.reason == "ProbesSkipped" for entry in spec.accept or ())
+        outside = tuple(_outside(spec))
+        return PrivacyStatus(asked.unit, asked.epsilon, asked.delta, sites, outside, colluding, unverified)
 
     def _only_noise(self, site: str) -> Noise | None:
         """Return the noise of a present or removed site; None if it is unknown, or the site has returned with another."""
@@ -130,6 +132,8 @@ def _unmasked(spec: JobSpec) -> Iterator[str]:
 
 
 def _outside(spec: JobSpec) -> Iterator[str]:
+    if spec.model.initial is not None and (earlier := spec.model.initial.from_job):
+        yield f"what the initial model has learned from the same data in job {earlier}"
     if not spec.privacy.withholds_metrics:
         yield "metrics, logged values, meta and texts of errors (metrics: Send)"
         if spec.best:
@@ -144,16 +148,6 @@ def warnings_of(spec: JobSpec, model: Tree | None) -> Iterator[Text]:
     """Yield the warnings about a job's differential privacy. model: the initial one."""
     if (asked := spec.privacy.differential) is None:
         return
-    if spec.model.initial is not None and (earlier := spec.model.initial.from_job):
-        yield (
-            "InitialModelOutsideEpsilon",
-            f"epsilon does not cover what the model of job {earlier} has learned from the same data; add the epsilons "
-            "and deltas of both jobs, or, if that job had no differential privacy, claim no guarantee for its data",
-        )
-    largest = max(spec.training_sites, key=lambda site: site.examples or 0)
-    if asked.unit == "Record" and largest.examples and asked.delta >= 1 / largest.examples:
-        what = f"spec.privacy.differential.delta is {asked.delta:g}, which allows publishing a whole record of"
-        yield "DeltaTooLarge", f"{what} {largest.name}; set it well below 1 / {largest.examples} examples"
     if asked.unit == "Site" and model is not None:
         noise, workflow = noise_of(spec.privacy, spec.workflow.rounds, None), spec.workflow
         assert noise is not None

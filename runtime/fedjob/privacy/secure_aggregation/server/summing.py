@@ -161,7 +161,7 @@ class _Sum:
         what = f"{round_text(self._task.round)}: the sites had begun to open its sum, and {cause} since"
         if not self._settings.noised:
             raise JobFailed("AlreadyOpened", f"{what}. {SECOND_SUM}; require exactly the sites of that sum in it")
-        self._peers.warn("RoundDiscarded", f"{what}; its updates are discarded, and their epsilon is spent")
+        self._peers.warn("TrainedAgain", f"{what}; its epsilon is spent, and the sites train the same model again")
         return self._model
 
     def _ask(self, to: Sequence[str], task: Message, quorum: int, close: Close = "Deadline") -> dict[str, Message]:
