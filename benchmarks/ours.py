@@ -225,12 +225,13 @@ def _manifest(job: Job, variables: dict[str, str]) -> dict[str, Any]:
         sites[0]["env"] = [{"name": "BENCH_OFFER", "value": "1"}]
     else:
         model["initial"] = {"path": _INITIAL}
+    options = {"evaluate": False, **job.options}  # the measures are of rounds
     return {
         "apiVersion": "fedjob.dev/v1alpha1",
         "kind": "FederatedJob",
         "metadata": {"name": NAME},
         "spec": {
-            "workflow": {"type": job.workflow, "options": job.options, "rounds": job.work.rounds, **job.closing},
+            "workflow": {"type": job.workflow, "options": options, "rounds": job.work.rounds, **job.closing},
             "model": model,
             **({"privacy": job.privacy} if job.privacy else {}),
             "trainer": {"command": ["python", job.script, *job.arguments], "env": env},

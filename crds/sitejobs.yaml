@@ -361,8 +361,9 @@ spec:
                       evaluate:
                         description: 'FedAvg, FedBuff, Cyclic, PeerCyclic, Swarm, Gossip, Split, FedProx, FedOpt, FedAvgM, SCAFFOLD, FedNova,
                           FedDyn, Ditto, Median, TrimmedMean, Krum, RFA, CenteredClipping, NormClipping, Custom, CustomAggregator: Whether every
-                          site evaluates the final model after the last round. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the
-                          final model is a row of the matrix. Alone: Whether every site evaluates its model after the last round.'
+                          site evaluates the final model after the last round. Default: true, unless the job withholds its metrics or its type
+                          is Custom. CrossSiteEvaluation, PeerCrossSiteEvaluation: Always true: the final model is a row of the matrix. Alone:
+                          Whether every site evaluates its model after the last round. Default: true, unless the job withholds its metrics.'
                         type: boolean
                       weighting:
                         description: 'FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split, FedProx, FedOpt, FedAvgM, FedNova, Ditto:

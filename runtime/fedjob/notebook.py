@@ -43,8 +43,11 @@ class ComparedRuns:
 
     @property
     def metrics(self) -> dict[str, dict[str, float]]:
-        """The last global value of each metric, by run."""
-        return {run.label: {name: own[-1].value for name, own in run.scores.items()} for run in self._comparison.runs}
+        """The last global value of each metric, by run. A run whose final model has no score has none."""
+        return {
+            run.label: {name: own[-1].value for name, own in run.scores.items() if not run.outcome.lacks_final_score}
+            for run in self._comparison.runs
+        }
 
     @property
     def differences(self) -> dict[str, dict[str, str | None]]:

@@ -32,6 +32,7 @@ from typing import Any
 from .api import Acceptance, Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
 from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig
+from .api.v1alpha1.workflow import Options
 from .api.v1alpha1.workflows.custom import file_of
 from .base.sibling_files import find_siblings, read_from
 from .jobfile import defaults
@@ -121,7 +122,8 @@ def run(
 ) -> Result:
     """Run a workflow from an initial model (a tree of arrays) to its end, restarting the server after each kill.
 
-    workflow: a class of `fedjob.api`, such as `FedAvg(rounds=3)` or `Custom(file="mine.py", rounds=3)`.
+    workflow: a class of `fedjob.api`, such as `FedAvg(rounds=3)` or `Custom(file="mine.py", rounds=3)`. Unlike a
+    job, it evaluates the final model only with `options={"evaluate": True}`.
     model: None if a `Script` offers it. clients: site -> a function from the received `FLModel` to the one to send, or
     a `Script`. required: sites without whose update a round does not count. faults: kills, crashes and delays.
     exchange: what travels between the sites and the server, as in a job file.
@@ -190,7 +192,7 @@ def _server_config(
     )
     of_model = ModelSpec.model_construct(exchange=exchange)
     spec = JobSpec.model_construct(
-        workflow=workflow,
+        workflow=_evaluate_on_request(workflow),
         trainer=Trainer.model_construct(),
         sites=listed,
         model=of_model,
@@ -209,6 +211,14 @@ def _server_config(
         initial=write_values(top / "initial", model).path if has_initial else None,
         workflow_code=code, workflow_siblings=find_siblings(workflow_file, code, read_from(Path())),
     )  # fmt: skip
+
+
+def _evaluate_on_request(workflow: Workflow) -> Workflow:
+    """Return the workflow without a final evaluation that only the default asks for: a test's clients may only train."""
+    options = getattr(workflow, "options", None)
+    if not isinstance(options, Options) or options.needs_evaluation:
+        return workflow
+    return workflow.model_copy(update={"options": options.model_copy(update={"evaluate": options.evaluate})})
 
 
 def _check_evaluators(spec: JobSpec, names: Sequence[str]) -> None:

@@ -21,9 +21,12 @@ from typing import Any
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from pydantic import TypeAdapter
 
 from fedjob import api, jobfile
 from fedjob.api import config
+from fedjob.api.v1alpha1.workflow import Options
+from fedjob.api.v1alpha1.workflows import AnyWorkflow
 from fedjob.client import messages
 from fedjob.client.connection import ServerConnection
 from fedjob.errors import ReceiveTimeout
@@ -240,8 +243,13 @@ def jobs_in(folder: Path) -> Iterator[Callable[..., Job]]:
         check_nothing_left(job)
 
 
-def make_job(folder: Path, script: str, sites: Any, name: str = "job", **spec: Any) -> Job:
-    """Create a job in `folder`. sites: names, or objects as in the resource. spec: other fields of the job's spec."""
+def make_job(
+    folder: Path, script: str, sites: Any, name: str = "job", *, evaluates_by_default: bool = False, **spec: Any
+) -> Job:
+    """Create a job in `folder`. sites: names, or objects as in the resource. spec: other fields of the job's spec.
+
+    Most tests count rounds and tasks, so the job has a final evaluation only on request, or with `evaluates_by_default`.
+    """
     job = Job(folder, name)
     job.keys.mkdir(parents=True)
     (job / "train.py").write_text(f"import os; os.chdir({str(folder)!r})  # where the test looks\n{script}")
@@ -250,8 +258,20 @@ def make_job(folder: Path, script: str, sites: Any, name: str = "job", **spec: A
         "sites": [s if isinstance(s, dict) else {"name": s} for s in sites],
         **spec,
     }
+    if "workflow" in spec and not evaluates_by_default:
+        spec["workflow"] = _evaluate_on_request(spec["workflow"])
     job.write({"apiVersion": api.API_VERSION, "kind": api.KIND, "metadata": {"name": name}, "spec": spec})
     return job
+
+
+def _evaluate_on_request(workflow: dict[str, Any]) -> dict[str, Any]:
+    try:
+        options = TypeAdapter(AnyWorkflow).validate_python(workflow).options
+    except ValueError:
+        return workflow
+    if not isinstance(options, Options) or options.needs_evaluation:
+        return workflow
+    return {**workflow, "options": {"evaluate": options.evaluate, **workflow.get("options", {})}}
 
 
 def check_nothing_left(job: Job) -> None:

@@ -73,6 +73,7 @@ KNOWN_TO_SERVERS = {
     "job.spec.workflow.rounds", "job.spec.workflow.stopWhen", "job.spec.workflow.stopWhen.metric",
     "job.spec.workflow.stopWhen.value", "job.spec.trainer", "job.spec.trainer.command", "job.spec.sites", "job.spec.sites[].name",
     "uid", "attempt", "trust_domain", "listen", "tls", "run", "state", "initial",
+    "job.spec.workflow.options", "job.spec.workflow.options.evaluate",
 }  # fmt: skip
 
 

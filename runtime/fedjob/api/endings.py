@@ -3,6 +3,7 @@
 | The script | Message | Consequence |
 |---|---|---|
 | ends with exit code 0 after the job has ended | none | none |
+| ends with exit code 0 after its update of the last round | none | the site does not evaluate the final model |
 | ends with exit code 0 before that | `ended_early` | the site has departed: a restart would end in the same way |
 | raises, ends with another exit code, or is killed | `Exit` | it is restarted until its restart budget is used up |
 | matches a rule of `failurePolicy` | `for_good`, with the rule | as the rule says |
@@ -23,6 +24,7 @@ from .restart_policy import PRIVACY_RULE
 from .result import Absence
 
 SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
+AFTER_LAST_ROUND = Absence("JobOver", "the script ended after its last round")  # the site has done its part
 NEW_RUN = "start a new run"  # `fedjob run` does not suggest --resume after a message with this remedy
 EVALUATE_ONLY_HINT = "if a site should never train, set evaluateOnly: true on it in spec.sites"
 _LOOP = "receive and send in `while fedjob.is_running()`"

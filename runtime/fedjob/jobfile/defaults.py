@@ -8,6 +8,7 @@ release whose defaults it started with, and never gets those of a later one.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import reduce
 from typing import Any, Final, NamedTuple, TypeVar
 
 from pydantic import BaseModel
@@ -15,6 +16,8 @@ from pydantic.alias_generators import to_camel
 
 from ..api import FederatedJob, JobSpec
 from ..api.v1alpha1.fields import Broken
+from ..api.v1alpha1.traits import Sends
+from ..api.v1alpha1.workflow import Options
 from . import delta
 from .metric_goals import broken_goal_rules, infer_goal
 
@@ -37,6 +40,17 @@ class ChangedDefault(NamedTuple):
     choose: Callable[[JobSpec], object]
 
 
+def _choose_evaluation(spec: JobSpec) -> bool | None:
+    # A Custom workflow defines its own tasks, and its script may not understand any other.
+    has_own_tasks = spec.workflow.traits.sites_send == Sends.USER_DEFINED
+    return None if has_own_tasks or spec.privacy.withholds_metrics else True
+
+
+def _choose_needed_evaluation(spec: JobSpec) -> bool | None:
+    options = getattr(spec.workflow, "options", None)
+    return True if isinstance(options, Options) and options.needs_evaluation else None
+
+
 def _choose_stop_goal(spec: JobSpec) -> str | None:
     return infer_goal(spec.workflow.stop_when.metric) if spec.workflow.stop_when else None
 
@@ -46,6 +60,8 @@ def _choose_best_goal(spec: JobSpec) -> str | None:
 
 
 CHANGED: Final[tuple[ChangedDefault, ...]] = (
+    ChangedDefault("workflow.options.evaluate", since="0.6", choose=_choose_evaluation),
+    ChangedDefault("workflow.options.evaluate", since=UNRECORDED, choose=_choose_needed_evaluation),
     ChangedDefault("workflow.stop_when.goal", since="0.6", choose=_choose_stop_goal),
     ChangedDefault("model.best.goal", since=UNRECORDED, choose=_choose_best_goal),  # was required, so no job lacks it
     ChangedDefault("privacy.differential.delta", since="0.6", choose=delta.choose_default),
@@ -69,15 +85,13 @@ def fill(job: FederatedJob, version: str = CURRENT) -> FederatedJob:
 
     The fields still count as unset, so that a dump with `exclude_unset` gives what the author wrote.
     """
-    for change in CHANGED:
-        path = ["spec", *change.field.split(".")]
-        owner = _find_owner(job, path)
-        if owner is None:
-            continue
+    unset = list(_find_unset(job))
+    for _, path, former in unset:
+        job = _replace(job, path, former)
+    for change, path, _ in unset:
         value = change.choose(job.spec) if is_since(version, change.since) else None
-        if value is None:
-            value = type(owner).model_fields[path[-1]].default
-        job = _replace(job, path, value)
+        if value is not None:
+            job = _replace(job, path, value)
     return job
 
 
@@ -93,26 +107,24 @@ def broken_rules(spec: JobSpec, version: str) -> Iterator[Broken]:
 def write_out(job: FederatedJob, document: Mapping[str, Any]) -> dict[str, Any]:
     """Return the document that a job was read from, with the defaults that `fill` gave the job."""
     written = dict(document)
-    for change in CHANGED:
-        path = ["spec", *change.field.split(".")]
-        owner = _find_owner(job, path)
-        if owner is None:
-            continue
-        value = getattr(owner, path[-1])
-        if value != type(owner).model_fields[path[-1]].default:
+    for _, path, former in _find_unset(job):
+        value = reduce(getattr, path, job)
+        if value != former:
             written = _insert(written, path, value)
     return written
 
 
-def _find_owner(job: FederatedJob, path: Sequence[str]) -> BaseModel | None:
-    """Return the part of a job that has a field. Returns None if no part has it, or if the author has set it."""
-    *parents, name = path
-    part: object = job
-    for parent in parents:
-        part = getattr(part, parent, None)
-    if not isinstance(part, BaseModel) or name not in type(part).model_fields:
-        return None
-    return None if name in part.model_fields_set else part
+def _find_unset(job: FederatedJob) -> Iterator[tuple[ChangedDefault, list[str], object]]:
+    """Yield each change of a field that the job has and its author has not set, with its path and the model's default."""
+    for change in CHANGED:
+        path = ["spec", *change.field.split(".")]
+        part: object = job
+        for parent in path[:-1]:
+            part = getattr(part, parent, None)
+        if not isinstance(part, BaseModel) or path[-1] in part.model_fields_set:
+            continue
+        if field := type(part).model_fields.get(path[-1]):
+            yield change, path, field.default
 
 
 def _replace(part: M, path: Sequence[str], value: object) -> M:

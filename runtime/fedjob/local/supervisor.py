@@ -148,6 +148,9 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
         _ended_late(run, process, code, end)
         process.due = time.monotonic() + _LEAVING_SECONDS
         return None
+    if code == 0 and local_exit.LAST_ROUND in _stages(run, process):
+        _say_final(run, process, endings.SCRIPT_ENDED)
+        return None
     process.has_failed = True
     if code == 0:
         seen = _shown_log(run, process)

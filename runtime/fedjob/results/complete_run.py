@@ -50,13 +50,13 @@ class CompleteRun:
 
     @property
     def metrics(self) -> dict[str, float]:
-        """The newest global metrics, as in the last row of the table of `fedjob run`."""
-        return dict(read_outcome(self.folder).metrics)
+        """The metrics of the final model; empty if no site has evaluated it. `history` has those of each round."""
+        return dict(read_outcome(self.folder).result_metrics)
 
     @property
     def metric_sites(self) -> dict[str, tuple[str, ...]]:
         """The sites whose values are in each of `metrics`."""
-        return dict(read_outcome(self.folder).metric_sites)
+        return dict(read_outcome(self.folder).result_metric_sites)
 
     @property
     def missing_sites(self) -> tuple[str, ...]:

@@ -90,6 +90,7 @@ def limits_of(spec: JobSpec) -> Limits:
     """Return what a job allows its rounds and results."""
     policy = spec.failure_policy
     return Limits(
+        rounds=spec.workflow.rounds,
         round_seconds=spec.workflow.round_timeout_seconds,
         wait_seconds=policy.quorum_timeout_seconds if policy.on_quorum_lost == "Wait" else 0.0,
         site_lost_seconds=policy.site_lost_seconds,

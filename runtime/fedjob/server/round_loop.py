@@ -130,7 +130,7 @@ class RoundLoop:
 def _describe_missing_scores(progress: JobProgress) -> str:
     if progress.missing_cells:
         return f"the matrix lacks {plural(progress.missing_cells, 'cell')}; {HISTORY_FILE} has the reasons"
-    if not progress.unscored:
+    if not progress.unscored or progress.have_scripts_ended:
         return ""
     reasons = grouped((each.site, each) for each in progress.unscored)
     return f"the final model was not evaluated by {reasons}"

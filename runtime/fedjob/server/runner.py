@@ -133,6 +133,10 @@ def _describe_completion(run: JobRun, stop_reason: str, missing_scores: list[str
     progress = run.progress
     by_site = {site: progress.participation.get(site, Participation()) for site in run.coordinator.clients}
     summary = participation.summary(progress.completed_rounds, progress.total_rounds, by_site)
+    if progress.have_scripts_ended:
+        summary += "; the final model has no score, because the scripts ended after their last round"
+    elif progress.metrics and progress.lacks_final_score and not any(missing_scores):
+        summary += "; the final model has no score"
     if any(missing_scores):
         message = "; ".join(filter(None, (stop_reason, *missing_scores, summary)))
         return JobResult("Complete", "EvaluationIncomplete", message)

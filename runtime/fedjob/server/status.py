@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from ..api import Best, StopWhen
+from ..api.endings import AFTER_LAST_ROUND
 from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..base.failure import Values
 from ..base.text.absences import root_cause
@@ -69,6 +70,7 @@ class JobProgress:
     model: FinalModel = field(default_factory=FinalModel)
     best: BestModel | None = None
     unscored: tuple[Missing, ...] = ()  # sites that did not evaluate the final model
+    newest: RoundRecord | None = None  # of the history
     missing_cells: int = 0  # of a cross-site evaluation
     evaluation: Evaluation | None = None  # by this server process, once complete
     external: tuple[ExternalScore, ...] = ()
@@ -114,6 +116,7 @@ class JobProgress:
                 self.sent_before[name] = self.sent_before.get(name, 0) + site.bytes_up
 
     def _complete(self, record: RoundRecord) -> None:
+        self.newest = record
         self.contributions.add(record)
         if self.spent:
             self.spent.add(record)
@@ -129,6 +132,20 @@ class JobProgress:
             self.contributors = len(record.contributors)
             self.completed_rounds = record.round + 1
             self.participation = participation.after(self.participation, record)
+
+    @property
+    def have_scripts_ended(self) -> bool:
+        """Whether no site has evaluated the final model, because every script ended after its last round."""
+        if not self.unscored or self.newest is None or self.newest.contributors:
+            return False
+        return all(each.cause is not None and each.cause.reason == AFTER_LAST_ROUND.reason for each in self.unscored)
+
+    @property
+    def lacks_final_score(self) -> bool:
+        """Whether the training is over, and `metrics` are those of an earlier model than its result."""
+        is_evaluated = self.newest is not None and self.newest.kind == "Evaluate"
+        is_over = is_evaluated or self.state == "Complete" or self.model != FinalModel()
+        return is_over and coverage.lacks_final_score(self.newest, has_model=bool(self.model.digest))
 
     @property
     def trained_rounds(self) -> int:
@@ -148,6 +165,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
     earlier_in, earlier_out = progress.bytes_before
     warnings, warnings_left_out = coordinator.warnings.shown()
     training = set(coordinator.clients)
+    metrics = {} if progress.lacks_final_score else progress.metrics
     return Status(
         job=progress.job,
         state=progress.state,
@@ -168,13 +186,13 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
             eta_seconds=_eta_seconds(progress, coordinator),
         ),
         bytes=Traffic(earlier_in + coordinator.bytes_in, earlier_out + coordinator.bytes_out),
-        metrics=dict(list(progress.metrics.items())[: STATUS_METRICS.value]),
+        metrics=dict(list(metrics.items())[: STATUS_METRICS.value]),
         metric_sites={
             name: count
             for name, count in list(progress.metric_sites.items())[: STATUS_METRICS.value]
-            if count < len(coordinator.clients)
+            if count < len(coordinator.clients) and name in metrics
         },
-        metrics_left_out=max(len(progress.metrics) - STATUS_METRICS.value, 0),
+        metrics_left_out=max(len(metrics) - STATUS_METRICS.value, 0),
         sites=tuple(
             SiteStatus(
                 name=s.name,

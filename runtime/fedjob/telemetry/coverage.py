@@ -102,3 +102,15 @@ def notes(features: Sequence[FeatureStatistics]) -> list[str]:
         if {each.site for each in more} - {each.site for each in lacks}:
             names.setdefault(f"histogram and quantiles {without(more)}", []).append(feature.name)
     return [f"{names_text(each)}: {note}" for note, each in names.items()]
+
+
+def lacks_final_score(last: RoundRecord | None, *, has_model: bool) -> bool:
+    """Return whether a job's final model has no metrics. Those of a training round score the model before it.
+
+    last: the last record of the history. has_model: whether the job has published a global model.
+    """
+    if last is None:
+        return False
+    if last.kind == "Evaluate":
+        return not last.metrics
+    return has_model or last.details.own_models

@@ -40,7 +40,8 @@ def _list_choices(run_folder: Path, status: Status) -> Iterator[tuple[Extent, Ma
             yield "Complete", {HISTORY_FILE: history, METRICS_FILE: logged}
         yield "WithoutLoggedValues", {HISTORY_FILE: history}
 
-    rounds = _select_global_metrics(run_folder / HISTORY_FILE, set(status.metrics))
+    names = set(status.metrics) or {name for site in status.sites for name in site.metrics}  # without a final score
+    rounds = _select_global_metrics(run_folder / HISTORY_FILE, names)
     while rounds:
         yield "GlobalMetrics", {HISTORY_FILE: "".join(f"{json.dumps(each)}\n" for each in rounds)}
         rounds = _halve(rounds) if len(rounds) > 1 else []

@@ -151,7 +151,8 @@ PRIVATE = JOB.replace("{name: a}, {name: b}", "{name: a, examples: 10}") + (
     ],
 )
 def test_under_differential_privacy_a_run_keeps_its_noise(before: str, after: str, why: str) -> None:
-    (change,) = changes(loads(PRIVATE), loads(PRIVATE.replace(before, after)), 2)
+    found = changes(loads(PRIVATE), loads(PRIVATE.replace(before, after)), 2)
+    (change,) = [each for each in found if each.field != "spec.workflow.options.evaluate"]  # it follows the metrics
     assert (change.refused, why in change.text) == (bool(why), True)
 
 

@@ -50,7 +50,7 @@ def test_an_empty_type_gets_no_suggestion() -> None:
 
 
 def test_a_dump_without_defaults_has_every_type_but_the_default() -> None:
-    assert job("rounds=1").spec.workflow.model_dump(exclude_defaults=True) == {"rounds": 1}
+    assert job("rounds=1").spec.workflow.model_dump(exclude_defaults=True, exclude={"options"}) == {"rounds": 1}
     own = job(f"{CUSTOM} customOptions.rate=0.5")
     assert FederatedJob.model_validate_json(own.model_dump_json(exclude_defaults=True)) == own
     assert own.spec.workflow.model_dump()["customOptions"] == {"rate": 0.5}

@@ -187,6 +187,22 @@ def test_a_job_that_0_1_started_may_have_its_script_in_the_runtime_image(world: 
     assert world.condition(key, "Accepted")[1] == reason
 
 
+@pytest.mark.parametrize(
+    ("status", "evaluates", "goal"),
+    [({}, True, "Minimize"), ({"startTime": "2030-01-01T00:00:00Z", "quorum": 2}, False, "Maximize")],
+    ids=["new", "started by 0.5"],
+)
+def test_sites_are_assigned_the_defaults_that_a_job_started_with(
+    world: Any, status: Any, evaluates: bool, goal: str
+) -> None:
+    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "stopWhen": {"metric": "loss", "value": 0.1}})
+    store_status(world, key, **status)
+    world.up(key)
+    site_jobs = [raw for (kind, _, _), raw in world.objects.items() if kind == names.SITE_JOB.name]
+    workflows = [SiteJobSpec.model_validate(raw["spec"]).workflow for raw in site_jobs]
+    assert {(each.options.evaluate, each.stop_when.goal) for each in workflows} == {(evaluates, goal)}
+
+
 @pytest.mark.security
 def test_a_script_under_the_former_default_of_last_words_restarts_and_keeps_its_approval(world: Any) -> None:
     def set_policy(status: Any, **exchange: str) -> None:

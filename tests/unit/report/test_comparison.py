@@ -119,8 +119,8 @@ def test_equal_names_get_as_much_of_their_paths_as_tells_them_apart() -> None:
 
 def test_a_received_model_is_not_taken_for_the_final_one(tmp_path: Path) -> None:
     both = compared(run(tmp_path / "a"), run(tmp_path / "b", evaluate=False))
-    (caution,) = both.cautions()
-    assert "a (final model, 3 rounds), b (after 2 rounds). To score the final model, set workflow.options" in caution
+    (unlike,) = both.cautions()
+    assert "a (final model, 3 rounds), b (after 2 rounds)." in unlike
     (column,) = both.common_columns()
     assert (both.common_rounds, column.cells[0]) == (2, column.cells[1])
     line, ring, other = score_charts(both)[0].figure["data"]

@@ -25,7 +25,7 @@ def found(*jobs: FederatedJob) -> dict[str, tuple[str | None, ...]]:
 
 
 def test_a_default_equals_the_same_value_written_out() -> None:
-    written = job(type="FedAvg", seed=0, quorum=2, clientsPerRound=3, options={"evaluate": False})
+    written = job(type="FedAvg", seed=0, quorum=2, clientsPerRound=3, options={"evaluate": True})
     assert found(job(), written, loads(to_yaml(job()))) == {}
     assert found(job(), job(quorum=3)) == {"workflow.quorum": ("2", "3")}
 

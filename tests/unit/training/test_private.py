@@ -577,3 +577,21 @@ def test_opacus_is_named_if_it_is_missing(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setitem(sys.modules, "opacus", None)
     with pytest.raises(ConfigError, match=r"install fedjob\[privacy\]"):
         Job().update()
+
+
+def test_a_loop_that_trains_in_the_final_evaluation_takes_no_step_there():
+    scored = []
+
+    def main():
+        model = net()
+        made = fedjob.private(model, sgd(model), records())
+        while fedjob.receive(into=model):
+            before = model[0].weight.clone()
+            epoch(*made)
+            scored.append(torch.equal(before, model[0].weight))
+            fedjob.send(FLModel(params=model.state_dict(), metrics={"score": 1.0}))
+
+    sent = privacy().model_copy(update={"metrics": "Send"})
+    result = Job(privacy=sent, workflow=FedAvg(rounds=2, options={"evaluate": True})).run(main)
+    assert scored == [False, False, True]
+    assert (result.history[-1].kind, result.history[-1].metrics, result.warnings) == ("Evaluate", {"score": 1.0}, ())

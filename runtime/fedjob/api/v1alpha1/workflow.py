@@ -201,8 +201,21 @@ class Options(Part):
     """Options of every workflow that trains a model."""
 
     evaluate: bool = Field(
-        default=False, description="Whether every site evaluates the final model after the last round."
+        default=False,
+        json_schema_extra=hide_default,
+        description="Whether every site evaluates the final model after the last round. Default: true, unless the job "
+        "withholds its metrics or its type is Custom.",
     )
+
+    @property
+    def needs_evaluation(self) -> bool:
+        """Whether another option works only with the final evaluation."""
+        return False
+
+    @property
+    def omits_needed_evaluation(self) -> bool:
+        """Whether the author has turned off an evaluation that another option needs."""
+        return self.needs_evaluation and not self.evaluate and "evaluate" in self.model_fields_set
 
 
 def least_results(workflow: Workflow, sites: int, required: int) -> int:

@@ -17,7 +17,9 @@ from typing import TYPE_CHECKING
 from typing_extensions import override
 
 from ...api.config import SiteConfig, SiteOutputs, job_namespace
+from ...api.endings import AFTER_LAST_ROUND
 from ...api.limits import SITE_TABLES
+from ...base.failure import Failure
 from ...base.files import atomic_write, remove_temporary
 from ...errors import FedJobError
 from ...model.receipt import Receipt
@@ -126,8 +128,9 @@ class Outputs(Observer):
                 if not self._record.model_digest:
                     self._lacks_model("ScriptEnded")
                 return
+            why = Failure(AFTER_LAST_ROUND.reason, AFTER_LAST_ROUND.message, self._config.site)
             while (task := self._line.next_task()) is not None:
-                self._line.submit(declined(task, "the script has ended"), ())
+                self._line.submit(declined(task, why), ())
                 self._line.done(task.key)
 
     def _conclude(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing_extensions import override
 
-from ...model.task_kinds import TRAIN
+from ...model.task_kinds import EVALUATE, TRAIN
 from ..observer import Observer, Received
 from ..outbound.private_training import PrivateTraining
 
@@ -20,3 +20,5 @@ class PrivateRounds(Observer):
         """Allow the steps of one round."""
         if received.task.key.kind == TRAIN.name:
             self._training.begin(received.model.keep)
+        elif received.task.key.kind == EVALUATE.name:
+            self._training.begin_evaluation()

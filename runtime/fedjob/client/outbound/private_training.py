@@ -18,6 +18,9 @@ class PrivateTraining(Protocol):
     def begin(self, keep: Any) -> None:
         """Allow the steps of one round: the script has got the model of a Train task, with this kept state."""
 
+    def begin_evaluation(self) -> None:
+        """Ignore all steps: the script has got the model of an Evaluate task, and may run its training loop on it."""
+
     def check(self, params: Tree, received: Tree) -> None:
         """Raise LocalProtocolError if the weights that the script sends may not leave."""
 

@@ -51,7 +51,7 @@ WARNINGS_UNDER_NOISE = dict.fromkeys([*REJECTION_CAUSES, "GpuUnusable"], UNDER_N
 """Those of them that no data can cause, each with the text that leaves."""
 _REASONS = REJECTION_CAUSES | frozenset({
     BAD_BATCH, INTERRUPTED, leader.LOST, NOT_ALLOWED, "DeadlineExceeded", "Declined", "Malformed", "NoParams", "NotFinite",
-    "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster", "DataChanged",
+    "PastRound", "PeerLost", "TooLarge", "WrongShape", "AlreadyOpened", "BadRoster", "DataChanged", "JobOver",
 })  # fmt: skip
 _REASONS_UNDER_NOISE = REJECTION_CAUSES | {"AlreadyOpened", "BadRoster"}
 

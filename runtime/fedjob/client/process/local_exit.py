@@ -19,14 +19,18 @@ from typing_extensions import override
 
 from ...api.config import SiteConfig, task_folder
 from ...api.limits import DRAIN_SECONDS
+from ...model.task_kinds import OFFER
 from ..observer import Observer
 
 if TYPE_CHECKING:
+    from ...model.receipt import Receipt
     from ...transport.wire.wire_pb2 import Task
+    from ..messages import Result
 
 JOINED = "joined"
 HEARD = "heard"  # of a task or of the job's end
 LEFT_LOOP = "left-loop"
+LAST_ROUND = "last-round"  # it has answered the last round of training
 STUCK = "stuck"
 EXIT_SECONDS = 20.0  # for threads, child processes and exit handlers, after the script's last line
 _FURTHER_SECONDS = 5.0  # for each later step of an exit that was interrupted
@@ -44,7 +48,7 @@ def stages_file(keys: Path) -> Path:
 def watch_exit(config: SiteConfig) -> list[Observer]:
     """Limit the time that this process takes to exit, if a local run has started it; return the observers for that."""
     file = stages_file(config.tls)
-    return [_ExitWatch(file)] if os.access(file, os.W_OK) else []
+    return [_ExitWatch(file, config.workflow["rounds"])] if os.access(file, os.W_OK) else []
 
 
 def limit_exit() -> None:
@@ -53,8 +57,9 @@ def limit_exit() -> None:
 
 
 class _ExitWatch(Observer):
-    def __init__(self, file: Path) -> None:
+    def __init__(self, file: Path, rounds: int = 0) -> None:
         self._file = file
+        self._rounds = rounds
         self._process = os.getpid()
         self._loop: threading.Thread | None = None  # the thread that has last asked for a task
         self._is_closed = False
@@ -73,6 +78,11 @@ class _ExitWatch(Observer):
         self._loop = threading.current_thread()
         if task is None and task_folder() is None:
             self._note(LEFT_LOOP)
+
+    @override
+    def on_answer(self, task: Task, receipt: Receipt, result: Result | None) -> None:
+        if task.key.round + 1 >= self._rounds and task.key.kind != OFFER.name:
+            self._note(LAST_ROUND)
 
     @override
     def on_close(self, *, has_failed: bool) -> None:

@@ -200,9 +200,9 @@ class Comparison:
         models = self._groups(lambda run: run.last.model if run.last else None)
         if len(models) > 1:
             told = names_text([f"{own[0]} ({model})" for model, own in models.items()], 3)
-            lacking = any(run.last and not run.last.final and run.is_complete for run in self.runs)
-            hint = " To score the final model, set workflow.options.evaluate." if lacking else ""
-            yield f"The last scores are from different stages of training, as in {told}.{hint}"
+            yield f"The last scores are from different stages of training, as in {told}."
+        if unscored := [run.label for run in self.runs if run.last and run.outcome.lacks_final_score]:
+            yield f"The final model has no score, so the last scores are of an earlier model: {names_text(unscored)}."
         types = self._groups(lambda run: run.job.spec.workflow.type if run.job and run.scores else None)
         for name, own in types.items() if len(types) > 1 else ():
             traits = traits_of(str(name))

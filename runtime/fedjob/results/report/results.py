@@ -27,7 +27,10 @@ class SiteResults:
 
 @dataclass(frozen=True)
 class Results:
-    """Results of a run. rounds: number of completed ones. model, report: paths, None without one."""
+    """Results of a run. rounds: number of completed ones. model, report: paths, None without one.
+
+    metrics: of the final model, or the newest ones of a run that is not complete.
+    """
 
     job: str
     state: JobState
@@ -63,8 +66,8 @@ def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
         rounds=len(outcome.rounds),
         total_rounds=outcome.total_rounds,
         examples=outcome.examples,
-        metrics=outcome.metrics,
-        metric_sites=outcome.metric_sites,
+        metrics=outcome.result_metrics,
+        metric_sites=outcome.result_metric_sites,
         sites=tuple(
             SiteResults(site.name, site.contributed, site.examples, site.metrics, site.logged) for site in outcome.sites
         ),

@@ -220,6 +220,23 @@ class Outcome:
         return self.scoring.metrics if self.scoring else self.status.metrics
 
     @property
+    def lacks_final_score(self) -> bool:
+        """Whether the run is complete, and `metrics` do not score its result."""
+        last = self.records[-1] if self.records else None
+        has_model = bool(self.status.model.digest)
+        return self.status.state == "Complete" and coverage.lacks_final_score(last, has_model=has_model)
+
+    @property
+    def result_metrics(self) -> Metrics:
+        """`metrics` for a reader that cannot be told which model they score: none if the final model has no score."""
+        return {} if self.lacks_final_score else self.metrics
+
+    @property
+    def result_metric_sites(self) -> Mapping[str, tuple[str, ...]]:
+        """The sites behind each of `result_metrics`."""
+        return {} if self.lacks_final_score else self.metric_sites
+
+    @property
     def metric_sites(self) -> Mapping[str, tuple[str, ...]]:
         """The sites behind each of `metrics`."""
         return coverage.metric_sites(self.scoring) if self.scoring else {}
@@ -267,7 +284,8 @@ class Outcome:
             return "the global model"
         if self.scoring.kind == "Evaluate":
             return "each site's own final model" if self.has_own_models else "the final model"
-        return f"{self.trained_model} at the start of {round_text(self.scoring.round)}"
+        earlier = f"{self.trained_model} at the start of {round_text(self.scoring.round)}"
+        return f"{earlier}, not the final model" if self.lacks_final_score else earlier
 
     @property
     def has_own_models(self) -> bool:

@@ -62,7 +62,14 @@ class Dispatcher:
         self._record = record
         self._before_effect = before_effect
         self._machine = Machine(
-            clients, kinds, attempt, limits.site_lost_seconds, monitor.now(), record.departed, record.revoked
+            clients,
+            kinds,
+            attempt,
+            limits.site_lost_seconds,
+            monitor.now(),
+            record.departed,
+            record.revoked,
+            limits.rounds,
         )
         self.sites = SiteTable(self._machine, monitor, limits, required, evaluators)
         self.tasks = TaskTable(self._machine, monitor)

@@ -31,6 +31,7 @@ class Limits:
     int8_diff: bool = False
     clip: float | None = None
     accept: tuple[Acceptance, ...] = ()
+    rounds: int | None = None  # of training
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`
 

@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
-from ...api.endings import SCRIPT_ENDED, ended_early
+from ...api.endings import AFTER_LAST_ROUND, SCRIPT_ENDED, ended_early
 from ...api.limits import TASKS_OF_A_SITE
 from ...api.result import Absence, JobResult
 from ...model.receipt import Receipt
@@ -62,6 +62,7 @@ class Machine:
     sites: names. kinds: of tasks that the job uses. attempt: of the job; clients of an older attempt are
     refused. departed: sites that had departed, and why. now: as in `handle`. revoked: as in `Revoke`.
     accepted: `TaskKey.entry`, site and upload of the results that the last closed round took.
+    rounds: of training; None if unknown.
     """
 
     def __init__(
@@ -73,7 +74,9 @@ class Machine:
         now: float,
         departed: Mapping[str, Absence],
         revoked: Iterable[str] = (),
+        rounds: int | None = None,
     ) -> None:
+        self._rounds = rounds
         self.sites = {name: Member(name, gone_since=now) for name in sorted(sites)}
         for name, why in departed.items():
             self.sites[name].left, self.sites[name].state = why, "Left"
@@ -219,7 +222,7 @@ class Machine:
             self._departs(site, JOB_OVER)
             site.told = True
             site.disconnect(now)
-        elif event.final:
+        elif event.final or self._has_finished(site, event.why):
             self._leaves(site, event.why, joined=site.lines > 1)  # the supervisor has opened one of them
         else:
             site.said = site.why = event.why
@@ -227,11 +230,21 @@ class Machine:
 
     def _leaves(self, site: Member, why: Absence, *, joined: bool) -> None:
         """Record that a site has departed. joined: whether its script has called `init`, as far as is known."""
+        if self._has_finished(site, why):
+            self._departs(site, AFTER_LAST_ROUND)
+            self._log("info", site.name, f"site {site.name}: {AFTER_LAST_ROUND.message}")
+            site.leave(AFTER_LAST_ROUND)
+            site.why = None
+            return
         if why.reason == SCRIPT_ENDED:
             why = Absence(SCRIPT_ENDED, ended_early(len(site.rounds), joined=joined))
         self._departs(site, why)
         self._log("warning", site.name, f"site {site.name} departed: {why}")
         site.leave(why)
+
+    def _has_finished(self, site: Member, why: Absence) -> bool:
+        """Return whether a script ends after its update of the last round, as one does that counts its rounds."""
+        return why.reason == SCRIPT_ENDED and self.end is None and site.counted == self._rounds
 
     def _departs(self, site: Member, why: Absence) -> None:
         self._journal(None, "departed", site=site.name, reason=why.reason, message=why.message)

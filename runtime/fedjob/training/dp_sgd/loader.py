@@ -71,6 +71,10 @@ class PrivateLoader:
     def __iter__(self) -> Iterator[Any]:
         if self._steps.is_copy:
             yield from self._steps.serve_copy()
+        if self._steps.is_evaluating:
+            samples = (rows or [0] for rows, _ in self._draw(self._noise.steps_per_round))
+            yield from DataLoader(self.dataset, batch_sampler=samples, **self._options)
+            return
         drawn, fetched = tee(self._draw(self._steps.start_pass()))
         _reseed()
         loader = DataLoader(self.dataset, batch_sampler=(rows or [0] for rows, _ in fetched), **self._options)

@@ -76,6 +76,7 @@ class Steps:
         assert config.noise is not None
         self._config = config
         self._report_defect = report_defect
+        self.is_evaluating = False
         self.coverage = Coverage()
         self.surveyor = Surveyor()
         self._per_round = config.noise.steps_per_round
@@ -119,7 +120,15 @@ class Steps:
             end_copy()
         self.close()
         self._allowed, self._taken, self._opened = self._per_round, 0, 0
+        self.is_evaluating = False
         self._provenance.begin(keep)
+
+    def begin_evaluation(self) -> None:
+        """See `PrivateTraining`."""
+        if self.is_copy:
+            end_copy()
+        self.close()
+        self.is_evaluating = True
 
     def start_pass(self) -> int:
         """Return the number of steps that the round has left. A batch that the script only looked at is dropped."""
@@ -161,6 +170,9 @@ class Steps:
 
     def take(self, optimizer: PrivateOptimizer) -> None:
         """Take the step for the latest batch."""
+        if self.is_evaluating:  # the weights stay as they are, so the step costs no ε
+            optimizer.clear()
+            return
         if self._batch is None or self._batch[0].optimizer is not optimizer:
             raise LocalProtocolError(_NO_BATCH)
         batch, watch = self._batch

@@ -7,7 +7,7 @@ from pydantic import Field
 
 from fedjob.api.limits import MATRIX_SITES
 from fedjob.api.v1alpha1.disclosure import OWN_MODEL_AT_END, Disclosure
-from fedjob.api.v1alpha1.fields import Broken
+from fedjob.api.v1alpha1.fields import Broken, hide_default
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Options, Workflow
 
@@ -15,15 +15,25 @@ from fedjob.api.v1alpha1.workflow import Options, Workflow
 class AloneOptions(Options):
     """Options of local-only training."""
 
-    evaluate: bool = Field(default=False, description="Whether every site evaluates its model after the last round.")
+    evaluate: bool = Field(
+        default=False,
+        json_schema_extra=hide_default,
+        description="Whether every site evaluates its model after the last round. Default: true, unless the job "
+        "withholds its metrics.",
+    )
     cross_site: bool = Field(
         default=False,
         description="Whether every site also evaluates the models of the other sites. A site's policy must then allow "
         "CrossSiteEvaluation too.",
     )
 
+    @property
+    def needs_evaluation(self) -> bool:
+        """See `Options.needs_evaluation`."""
+        return self.cross_site
+
     def _broken_rules(self) -> Iterator[Broken]:
-        if self.cross_site and not self.evaluate:
+        if self.omits_needed_evaluation:
             yield Broken(("evaluate",), False, "true with crossSite")
 
 

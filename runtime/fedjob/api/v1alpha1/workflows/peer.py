@@ -30,8 +30,13 @@ class PeerOptions(Options):
         "final model with the evaluation, and sites with outputs.claim keep it.",
     )
 
+    @property
+    def needs_evaluation(self) -> bool:
+        """See `Options.needs_evaluation`."""
+        return not self.publish
+
     def _broken_rules(self) -> Iterator[Broken]:
-        if not (self.publish or self.evaluate):
+        if self.omits_needed_evaluation:
             yield Broken(("publish",), self.publish, "true unless evaluate is true; the final model would be lost")
 
 
