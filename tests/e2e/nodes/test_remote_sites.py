@@ -466,7 +466,8 @@ def test_a_site_refuses_a_key_that_the_hub_has_swapped(far: RemoteSite) -> None:
     far.hub.admin.delete(SECRET, TEAM, SITE_KEY_SECRET)
     swapped = until("another key", lambda: (now := pins_of(far)) != pinned and now)[0]["fingerprint"]
     document = swarm.job("swapped-swarm", (near, FAR), type="Swarm", options={"peers": "Relay"})
-    with far.pinning(pinned), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
+    site_values = {"policy": {"peers": {"keys": pinned}, "limits": {"exchange": {"lastWords": "Full"}}}}
+    with far.having(site_values), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
         warning = until("the refusal", lambda: warnings_of(job).get("MessageRejected"), 120.0)
         assert warning["sites"] == [FAR]
         assert f"refused {near}: its site key {swapped} is not pinned" in warning["message"]

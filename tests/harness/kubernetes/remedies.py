@@ -17,7 +17,7 @@ _SOURCES = (
 )
 _PROGRAM = r"(?:kubectl|helm|fedjob) "
 _QUOTED = re.compile(rf"`({_PROGRAM}[^`]+)`")
-_AFTER_A_COLON = re.compile(rf": +({_PROGRAM}[^;`\n]+)")
+_AFTER_A_COLON = re.compile(rf": +({_PROGRAM}(?!{{_VERSION}})[^;`\n]+)")  # "fedjob VERSION" names a release
 
 
 def collected() -> dict[str, str]:

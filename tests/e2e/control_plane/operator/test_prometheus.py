@@ -62,6 +62,7 @@ JOB = {
         "workflow": {"rounds": 4, "quorum": 1},
         "trainer": {"command": ["python", "train.py"]},
         "sites": [{"name": "a"}, {"name": "b"}],
+        "model": {"exchange": {"losslessDeltas": "Never"}},  # on a loaded machine, deltas would shrink the traffic
     },
 }
 
