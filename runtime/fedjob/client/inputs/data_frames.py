@@ -19,7 +19,7 @@ _use: ContextVar[ColumnUse | None] = ContextVar("column_use", default=None)  # s
 
 def watch(table: Any) -> None:
     """Record from now on how the calling thread uses its tables. table: one that it has just read."""
-    _install_hooks(type(table))
+    _install_hooks()
     use = _use.get() or ColumnUse()
     use.read.update(table.columns)
     _use.set(use)
@@ -31,7 +31,8 @@ def find_use() -> ColumnUse | None:
 
 
 @functools.cache
-def _install_hooks(data_frame: Any) -> None:
+def _install_hooks() -> None:
+    data_frame = sys.modules["pandas"].DataFrame
     data_frame.values = property(_hook(data_frame.values.fget, _note_array), doc=data_frame.values.__doc__)
     for name in ("to_numpy", "__array__"):
         setattr(data_frame, name, _hook(getattr(data_frame, name), _note_array))
