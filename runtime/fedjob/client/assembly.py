@@ -122,7 +122,7 @@ def assemble_script_checks(
         LostStateCheck(config, warn),
         LocalModelNote(),
         BufferCheck(warn),
-        IntegerCheck(warn),
+        IntegerCheck(config, module_watch),
         TrainingCheck(config, module_watch),
     ]
     if config.traits.has_global_model and not config.traits.trains_freely:

@@ -146,8 +146,7 @@ def test_a_hub_that_is_lost_in_a_round_is_restored_and_gives_the_bytes_of_an_und
                 far.paste(hub, home, f"fedjob download {name} -n {TEAM}; fedjob report {name} -n {TEAM}", SECONDS)
                 assert hashlib.sha256((home / f"{name}.safetensors").read_bytes()).hexdigest() == digest, name
                 warnings = Submitted(hub, name).raw["status"]["progress"].get("warnings") or ()
-                # With masks, the script's integer counter causes a warning in an undisturbed run too.
-                assert {each["reason"] for each in warnings} <= {"IntegersUnchanged"}, name
+                assert not warnings, name
             assert not hub.admin.list(SITE_JOB, NEAR[0], "fedjob.dev/job=done")
             assert (identities(site), site_key(hub)) == (before, key)
     print(json.dumps(seconds, indent=1))  # noqa: T201 - with pytest -s

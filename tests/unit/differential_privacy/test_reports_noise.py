@@ -26,7 +26,7 @@ def test_flower_4828_integer_tensors_run_and_none_of_their_values_leave():
         result = testing.run(FedAvg(rounds=2), start, {"a": train}, privacy=privacy())
     for sent in (result.params, *(release.tensors for release in wire.releases)):
         assert (sent["bn.num_batches_tracked"], sent["seen"].tolist(), sent["n"]) == (5, [False] * 3, 2)
-    assert (result.params["w"].any(), [each.reason for each in result.warnings]) == (True, ["IntegersUnchanged"])
+    assert (result.params["w"].any(), [each.reason for each in result.warnings]) == (True, [])
 
 
 def test_flower_7631_a_zero_update_gets_its_noise_and_the_round_completes():

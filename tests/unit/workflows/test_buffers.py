@@ -8,7 +8,7 @@ from numpy.testing import assert_allclose
 
 import fedjob
 from fedjob import FLModel, JobFailed
-from fedjob.api import Acceptance
+from fedjob.api import Acceptance, Privacy
 from fedjob.api.v1alpha1.job import Exchange
 from fedjob.api.v1alpha1.workflows.custom import Custom
 from fedjob.testing import Script, run
@@ -135,7 +135,7 @@ def test_a_round_at_rate_zero_changes_nothing(kind, resting):
     assert final(3, resting) == final(2, None)
 
 
-LAGGING = [Acceptance(reason="BuffersClipped")]
+LAGGING = [Acceptance(reason="BuffersClipped"), Acceptance(reason="ModelUnchanged")]
 
 
 def clipped(start, changed, clip, accept=(), **exchange):
@@ -194,9 +194,20 @@ def test_a_clip_that_does_its_work_is_no_fault():
 
 def test_a_clip_that_discards_a_table_of_integers_fails_the_job():
     start = {"w": np.zeros(1), "counts": np.zeros(2, "i8"), "step": np.zeros((), "i8")}
-    assert not clipped(start, {"step": np.array(50)}, {"clip": 1}).warnings
+    assert not clipped(start, {"w": np.ones(1), "step": np.array(50)}, {"clip": 1}).warnings
     with pytest.raises(JobFailed, match=r"BuffersClipped: .*counts"):
         clipped(start, {"counts": np.full(2, 50)}, {"clip": 1})
+
+
+def test_masks_fail_a_job_only_if_it_trains_a_table_of_integers():
+    def count(step):
+        sites = dict.fromkeys("abc", site(lambda got: {name: got.params[name] + step[name] for name in step}))
+        start = {"w": np.zeros(1), "counts": np.zeros(2, "i8"), "step": np.zeros((), "i8")}
+        return run(job("FedAvg", 2, sites), start, sites, privacy=Privacy(secure_aggregation="Masks"))
+
+    assert not count({"w": 1, "step": 1}).warnings
+    with pytest.raises(JobFailed, match=r"TensorsNotExchanged: .*integers: counts"):
+        count({"w": 1, "counts": 1})
 
 
 def test_fednova_does_not_stretch_an_update_beyond_the_clip():

@@ -392,4 +392,4 @@ def test_under_min_sites_no_site_gets_the_integers_of_another(kind, params, monk
     result = testing.run(kind(rounds=2), START, THREE, exchange=Exchange(params=params))
     assert (plain.params["steps"], result.params["steps"]) == (2, 0)
     assert result.params["w"].tolist() == plain.params["w"].tolist()
-    assert [(w.reason, w.sites) for w in result.warnings] == [("IntegersUnchanged", ("a",))]
+    assert not result.warnings
