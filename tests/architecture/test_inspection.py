@@ -29,7 +29,6 @@ INSPECTORS = {
     "runtime/fedjob/base/sibling_files.py": "the source of a custom workflow, for the files that it imports",
     "runtime/fedjob/local/workflow_files.py": "the same, for missing packages",
     "runtime/fedjob/jobfile/code_check.py": "the source of a job's files, for syntax errors and missing imports",
-    "runtime/fedjob/workflows/determinism.py": "the source of a custom workflow, for clocks and randomness",
     "runtime/fedjob/training/dp_sgd/dataflow.py": "the stack, for the script's line in a message",
     "runtime/fedjob/training/dp_sgd/host_copy.py": "the heap, for the tensors on an accelerator",
     "runtime/fedjob/training/dp_sgd/fork.py": "the stack, to end a copy of the script at an exception",

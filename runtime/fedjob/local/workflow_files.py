@@ -42,18 +42,18 @@ def check_workflow(spec: JobSpec, source: Path) -> list[str]:
     name = file_of(spec.workflow)
     if not name:
         return []
-    from ..workflows import determinism  # other local runs import no workflow
-
     try:
         code = workflow_code(spec, source).removeprefix("\ufeff")
         siblings = read_siblings(spec, source)
     except ConfigError as e:  # `fedjob submit --files` may still add it
         return [str(e)]
-    try:
-        warnings = [f"{determinism.REASON}: {line}" for line in determinism.find_warnings(name, code, siblings)]
-    except SyntaxError as e:
-        raise ConfigError(f"{e.filename or name}:{e.lineno}: SyntaxError: {e.msg}") from None
+    for path, text in {name: code, **siblings}.items():
+        try:
+            ast.parse(text.removeprefix("\ufeff"), path)
+        except SyntaxError as e:
+            raise ConfigError(f"{path}:{e.lineno}: SyntaxError: {e.msg}") from None
 
+    warnings = []
     own = {part for path in siblings for part in path.removesuffix(".py").split("/")}
     for line, package in _list_required(code):
         if package not in own and find_spec(package) is None:

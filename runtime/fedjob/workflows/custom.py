@@ -29,7 +29,7 @@ from ..errors import JobFailed
 from ..tensors.dtypes import FLOATS
 from ..tensors.safetensors import Layout, difference_between
 from ..tensors.tree import LazyTree, Tree, with_layout
-from . import determinism, fedavg, finite
+from . import fedavg, finite
 from .evaluation import final_evaluation
 from .extension_modules import ExtensionModules
 from .peers import ServerPeers, SitePeers, Train
@@ -41,7 +41,6 @@ from .variables import ResumableCode, Variables
 
 REASON = "WorkflowFailed"
 _BYTE_ORDER_MARK = "\ufeff"
-_MOST_WARNINGS = 5
 _SIGNATURES = {
     "aggregate": ("model", "updates", "options"),
     "server": ("peers", "state", "workflow", "options"),
@@ -75,7 +74,8 @@ class UserWorkflow:
     def __init__(self, workflow: FileWorkflow, code: str, siblings: Mapping[str, str]) -> None:
         code = code.removeprefix(_BYTE_ORDER_MARK)
         siblings = {path: text.removeprefix(_BYTE_ORDER_MARK) for path, text in siblings.items()}
-        self._warnings = _find_warnings(workflow.file, code, tuple(siblings.items()))
+        for path, text in siblings.items():  # also those that only a later round imports
+            _parse(path, text)
         self._run = partial(_Execution, workflow, code, siblings)
         self._first = self._run()
         self.TASK_KINDS = {**fedavg.TASK_KINDS, **self._first.parts.get("TASK_KINDS", {})}
@@ -93,8 +93,6 @@ class UserWorkflow:
 
     def server(self, peers: ServerPeers, s: Saved, w: FileWorkflow) -> Iterator[Saved]:
         """Yield the state after each round, and after the final evaluation if any. Raises JobFailed."""
-        for warning in self._warnings[:_MOST_WARNINGS]:
-            peers.warn(determinism.REASON, warning)
         if s.round < w.rounds:
             execution = self._run()  # from the checkpoint alone, as after a restart
             with execution.packages.following_imports():
@@ -245,7 +243,7 @@ class _Execution:
         apart = [name for name in restored if variables[name] is not state]
         if apart and changes & {"code", "options"}:
             why = "continue from the checkpoint, whatever the changed file or options would start them with"
-            peers.warn("VariablesRestored", f"{self._file}: {', '.join(apart)} {why}")
+            peers.warn("WorkflowChanged", f"{self._file}: {', '.join(apart)} {why}")
         object.__setattr__(state, "round", saved.round)  # the runner does not count a final evaluation
         return state
 
@@ -286,22 +284,19 @@ def _invalid(place: str, why: str) -> JobFailed:
 
 
 @cache
-def _find_warnings(file: str, code: str, siblings: tuple[tuple[str, str], ...]) -> list[str]:
-    try:
-        return determinism.find_warnings(file, code, dict(siblings))
-    except SyntaxError as e:
-        raise _invalid(f"{e.filename or file}:{e.lineno}", f"SyntaxError: {e.msg}") from e
-
-
-@cache
 def _compiled(file: str, code: str) -> ResumableCode:
     """Check and compile the file."""
+    return ResumableCode(_parse(file, code), file)
+
+
+def _parse(file: str, code: str) -> ast.Module:
+    """Return the syntax tree of a file. Raises JobFailed unless it compiles."""
     try:
         tree = ast.parse(code)
         compile(tree, file, "exec", dont_inherit=True)
     except SyntaxError as e:
         raise _invalid(f"{file}:{e.lineno}", f"SyntaxError: {e.msg}") from e
-    return ResumableCode(tree, file)
+    return tree
 
 
 def _parts(file: str, module: ModuleType, compiled: CodeType) -> dict[str, Any]:

@@ -13,7 +13,6 @@ from fedjob.api import Custom, CustomAggregator, Median, Privacy
 from fedjob.base.failure import Failure
 from fedjob.cli.commands import app
 from fedjob.errors import JobFailed
-from fedjob.workflows.determinism import find_warnings
 from fedjob.workflows.legacy import upgrade_custom
 from fedjob.workflows.state_codec import Packer, Unpacker
 from harness.sources import ROOT
@@ -151,7 +150,7 @@ def server(peers, state, workflow, options):
         yield state
 """
     whole = run({"flow.py": HEAD + flow})
-    assert [each.reason for each in whole.warnings] == ["NotDeterministic"]
+    assert not whole.warnings
     outcomes = set()
     for kill in range(whole.calls):
         try:
@@ -161,39 +160,16 @@ def server(peers, state, workflow, options):
     assert outcomes == {3, "WorkflowFailed"}
 
 
-@pytest.mark.parametrize(
-    ("code", "called"),
-    [
-        ("import time\ntime.time()", "time.time"),
-        ("from datetime import datetime as d\nd.now()", "datetime.datetime.now"),
-        ("import numpy as np\nnp.random.seed(0); np.random.rand(1)", "numpy.random.rand"),
-        ("from numpy.random import default_rng as r\nr().random()", "numpy.random.default_rng"),
-        ("from scipy import stats\nstats.norm(0, 1).rvs()", "scipy.stats.norm(0, 1).rvs"),
-        ("import torch\ntorch.randn(1)", "torch.randn"),
-        ("import random, numpy\nrandom.Random(1).random(); numpy.random.default_rng(seed=1).random()", None),
-        ("import torch\ntorch.randn(1, generator=g)", None),
-        ("import random\ndef server():\n for t in r:\n  random.seed(t)\n  yield random.random()", None),
-        ("import time\ndef f():\n t = time.time()\n took = time.time() - t\n log.info('%s', took)", None),
-        ("def f():\n t = time.time()\n print(t)\n return t\nimport time", "time.time"),
-        ("def f(random):\n random.random()", None),
-    ],
-)
-def test_clocks_and_unseeded_numbers_get_a_warning(code, called):
-    found = [line.partition("() may")[0] for line in find_warnings("flow.py", code, {})]
-    assert found == ([f"flow.py:2: {called}"] if called else [])
-
-
-def test_validate_warns_only_of_what_the_workflow_uses():
+def test_validate_reports_missing_packages_and_syntax_errors():
     spec = (
         "{workflow: {type: Custom, file: flow.py, rounds: 1}, trainer: {command: [python, t.py]}, sites: [{name: a}]}"
     )
     job = f"apiVersion: fedjob.dev/v1alpha1\nkind: FederatedJob\nmetadata: {{name: j}}\nspec: {spec}"
-    helper = "import time\ndef used(): return time.time()\ndef for_training(): return time.time()"
+    helper = "import time\ndef used(): return time.time()"
     write({"job.yaml": job, "t.py": "", "flow.py": "from helper import used\nimport absent", "helper.py": helper})
     done = CliRunner().invoke(app, ["validate", "job.yaml"])
-    clock, package = done.stderr.splitlines()
+    (package,) = done.stderr.splitlines()
     assert done.exit_code == 0
-    assert clock.startswith("warning: NotDeterministic: helper.py:2: time.time()")
     assert package.startswith("warning: flow.py:2: imports absent")
     write({"helper.py": "def"})
     done = CliRunner().invoke(app, ["validate", "job.yaml"])
