@@ -1347,7 +1347,7 @@ spec:
                         x-kubernetes-list-type: atomic
                       dtype:
                         description: 'Floating-point dtype on the wire, in both directions. Wider weights are rounded to it for the transfer only:
-                          scripts keep their own dtypes, and the server keeps its unrounded model. Keep: each tensor''s own dtype.'
+                          scripts keep their own dtypes, and with differences, so does the server. Keep: each tensor''s own dtype.'
                         type: string
                         enum:
                         - Keep
@@ -1433,6 +1433,14 @@ spec:
                       secure aggregation nor differential privacy, and one of FedAvg, FedProx, Ditto, Cyclic, CrossSiteEvaluation, Median, TrimmedMean,
                       Alone. Such a job stores no float32 copy with either value. Default: true.'
                     type: boolean
+                  rounding:
+                    description: 'How whole weights and their mean are rounded to fewer than 32 bits. Stochastic: up or down by random numbers
+                      from the workflow''s seed, so that small changes add up over rounds. Nearest: a change of less than half a step is lost.
+                      Default: Stochastic.'
+                    type: string
+                    enum:
+                    - Nearest
+                    - Stochastic
               server:
                 description: The process that runs the job's workflow.
                 type: object
@@ -1976,6 +1984,7 @@ spec:
                       - NegativeVariance
                       - BuffersClipped
                       - SitesDiffer
+                      - CoarseUpdates
                       - ProbesSkipped
                       - NotPrivate
                       - DeltaTooLarge
@@ -3154,8 +3163,8 @@ spec:
             && [self.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] ==
             [oldSelf.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] &&
             [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)]
-            && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)]
-            == [oldSelf.spec.?server.?aggregators.orValue(0)]'
+            && [self.spec.?model.?rounding] == [oldSelf.spec.?model.?rounding] && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName]
+            && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]'
           message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
             create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

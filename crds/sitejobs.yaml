@@ -1021,7 +1021,7 @@ spec:
                     x-kubernetes-list-type: atomic
                   dtype:
                     description: 'Floating-point dtype on the wire, in both directions. Wider weights are rounded to it for the transfer only:
-                      scripts keep their own dtypes, and the server keeps its unrounded model. Keep: each tensor''s own dtype.'
+                      scripts keep their own dtypes, and with differences, so does the server. Keep: each tensor''s own dtype.'
                     type: string
                     enum:
                     - Keep
@@ -1224,6 +1224,7 @@ spec:
                       - NegativeVariance
                       - BuffersClipped
                       - SitesDiffer
+                      - CoarseUpdates
                       - ProbesSkipped
                       - NotPrivate
                       - DeltaTooLarge

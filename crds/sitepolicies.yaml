@@ -218,6 +218,7 @@ spec:
                         items:
                           type: string
                           enum:
+                          - CoarseUpdates
                           - ProbesSkipped
                           - NotPrivate
                           - DeltaTooLarge
@@ -399,6 +400,7 @@ spec:
                         items:
                           type: string
                           enum:
+                          - CoarseUpdates
                           - ProbesSkipped
                           - NotPrivate
                           - DeltaTooLarge

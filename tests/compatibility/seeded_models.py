@@ -1,11 +1,12 @@
 """Prints the digests of every model that jobs on random tensors send and publish, as JSON. Usage: seeded_models.py SEED CASE...
 
-It uses only the public interface, so that a release can run it too. Many means of these tensors lie next to a tie,
-where rounding through float32 and rounding once differ.
+A release can run it too, and today's code runs it with the defaults of a job that has started under that release.
+Many means of these tensors lie next to a tie, where rounding through float32 and rounding once differ.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import logging
@@ -67,6 +68,8 @@ def run_case(seed: int, kind: str, sites: str, *settings: str) -> dict[str, str]
     if kind.endswith("Clipping"):
         fields["options"] = {"radius": 100.0}
     has_masks = settings == ("Masks",)
+    if has_masks:  # with other weights, only today's sites dither 16 bits
+        fields["options"] = {"weighting": "Uniform"}
     result = testing.run(
         TypeAdapter(AnyWorkflow).validate_python(fields),
         draw_tensors(seed),
@@ -80,5 +83,9 @@ def run_case(seed: int, kind: str, sites: str, *settings: str) -> dict[str, str]
 
 if __name__ == "__main__":
     logging.disable()
+    with contextlib.suppress(ImportError):
+        from fedjob.jobfile import defaults
+
+        defaults.CHANGED = ()
     found = {case: run_case(int(sys.argv[1]), *case.split("-")) for case in sys.argv[2:]}
     json.dump({"source": testing.__file__, "digests": found}, sys.stdout)

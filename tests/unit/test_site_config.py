@@ -32,6 +32,7 @@ NOT_IN_ASSIGNMENT = {
     "model.best",
     "model.initial",
     "model.masterWeights",
+    "model.rounding",
     "sites.required",
     # For the hub's operator.
     "activeDeadlineSeconds",

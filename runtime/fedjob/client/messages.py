@@ -23,6 +23,7 @@ from ..model.task_kinds import ADDED, CONTROL, DESCRIBE, EVALUATE, FINE_TUNED, F
 from ..tensors import int8, model_buffers, precision, ties
 from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, difference_between, flatten, forms
+from ..tensors.stochastic_rounding import StochasticRounding
 from ..tensors.tree import Tree, from_encoder
 from ..transport.objects.chunks import whole_digest
 from ..transport.objects.tensor_file import TensorFile, read_layout
@@ -39,11 +40,12 @@ from .filters.stage import Update
 from .link.download_cache import DownloadCache
 from .outbound import kept_state, local_rule, quantization
 from .outbound.withheld import NO_MODEL, NO_OPTIMIZER
-from .weights import module_buffers, unchanged
+from .weights import checkpoint_fit, module_buffers, unchanged
 
 Forms = MutableMapping[str, Mapping[str, str]]
 BUFFERS = "buffers"  # in `Forms`: the floating-point buffers of the received model
 _RECEIVED = "received"  # in `Forms`: all tensors of the received model
+_NARROWER = "narrower"  # in `Forms`: present once the script has sent 16 bits for a float32 tensor
 _BASE = "base-"
 
 Announcement = tuple[wire.Announce, list[Encoder]]
@@ -124,7 +126,7 @@ def download(
     If the job exchanges differences, the received model is their base: it is kept in a file, not in memory.
     """
     trees, stateful = {}, local_rule.has_state(task, config)
-    needs_base = _needs_base(task, config)
+    needs_base = _needs_base(task, config, known)
     try:
         for part in task.parts:
             fetched = _smallest_file(part, config)
@@ -164,7 +166,7 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
             remove_temporary(path)
             with ExitStack() as stack:
                 files = [] if path.exists() else [stack.enter_context(atomic_writer(path))]
-                if part.name == "params" and _needs_base(task, config):
+                if part.name == "params" and _needs_base(task, config, known):
                     files.append(stack.enter_context(_new_base(config, part.digest)))
                 if files:
                     _take_part(connection, _smallest_file(part, config), partial(_take_into, files), config.work)
@@ -176,8 +178,27 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
     return True
 
 
-def _needs_base(task: wire.Task, config: SiteConfig) -> bool:
-    compares = config.params_type == ParamsType.DIFF or config.min_sites > 1
+def keep_base_for_narrower_script(connection: Source, result: Result) -> None:
+    """Keep the received model from now on if a script trains in 16 bits what it has received in 32; see `Casting`.
+
+    Only a result shows this, so the model of the first such task is downloaded again.
+    """
+    task, known, config = result.task, result.forms, result.config
+    if result.received_layout is None or not _keeps_small_steps(task) or _needs_base(task, config, known):
+        return
+    if not checkpoint_fit.is_narrower(getattr(result.model, "params", None), result.received_layout):
+        return
+    part = next(part for part in task.parts if part.name == "params")
+    try:
+        with _new_base(config, part.digest) as base:
+            _take_part(connection, _smallest_file(part, config), partial(_take_base, base), config.work)
+    except (Gone, JobOver):
+        return  # the result comes too late anyway
+    known[_NARROWER] = {}
+
+
+def _needs_base(task: wire.Task, config: SiteConfig, known: Forms) -> bool:
+    compares = config.params_type == ParamsType.DIFF or config.min_sites > 1 or _NARROWER in known
     return local_rule.has_state(task, config) or (compares and task.key.kind == TRAIN.name)
 
 
@@ -384,7 +405,7 @@ def cast_params(result: Result, params: Encoder) -> Encoder:
     if result.received_layout is None or not difference_between(result.received_layout, params.layout):
         return params
     config = result.config
-    base = open_base(config, model_digest(result.task)) if _needs_base(result.task, config) else None
+    base = open_base(config, model_digest(result.task)) if _needs_base(result.task, config, result.forms) else None
     kind = ParamsType(result.model.params_type or ParamsType.FULL)
     return passed(params, kind, base, [Casting(result.received_layout, config.wire_dtype)])[0]
 
@@ -442,13 +463,25 @@ def _leaving(
     if received and quantization.applies(task, config):
         sent, update = quantization.quantized(task, params, kind, received, config, buffers)
     else:
-        way = stages(config.filters, config.wire_dtype, differs=received is not None)
+        stochastic = _choose_rounding(task, config)
+        way = stages(config.filters, config.wire_dtype, differs=received is not None, stochastic=stochastic)
         sent, update = passed(params, kind, received, way, buffers)
     # Under masks or filters, not even a tensor's name may be new.
     checked = kind == ParamsType.FULL or config.masking or config.filters
     if received and checked and (unlike := mismatch(received.layout, sent.layout, update.kind)):
         raise LocalProtocolError(f"params differ from the received model in names, shapes or dtypes: {unlike}")
     return sent, update
+
+
+def _choose_rounding(task: wire.Task, config: SiteConfig) -> StochasticRounding | None:
+    """Return how this site rounds the weights that it has trained for a task; None for to nearest."""
+    if not _keeps_small_steps(task):
+        return None
+    return StochasticRounding(config.workflow.get("seed", 0), task.key.round, config.site)
+
+
+def _keeps_small_steps(task: wire.Task) -> bool:
+    return bool(task.rounds_stochastically and task.key.kind == TRAIN.name)
 
 
 def _move_state(task: wire.Task, given: FLModel, sent: Encoder, kind: ParamsType, config: SiteConfig) -> None:

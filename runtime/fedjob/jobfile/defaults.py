@@ -59,7 +59,12 @@ def _choose_best_goal(spec: JobSpec) -> str | None:
     return infer_goal(spec.model.best.metric) if spec.model.best else None
 
 
+def _choose_rounding(spec: JobSpec) -> str | None:
+    return "Stochastic" if spec.workflow.traits.starts_from_model else None
+
+
 CHANGED: Final[tuple[ChangedDefault, ...]] = (
+    ChangedDefault("model.rounding", since="0.6", choose=_choose_rounding),
     ChangedDefault("workflow.options.evaluate", since="0.6", choose=_choose_evaluation),
     ChangedDefault("workflow.options.evaluate", since=UNRECORDED, choose=_choose_needed_evaluation),
     ChangedDefault("workflow.stop_when.goal", since="0.6", choose=_choose_stop_goal),

@@ -99,6 +99,7 @@ def limits_of(spec: JobSpec) -> Limits:
         params_type=exchanged(spec.model.exchange, spec.privacy)["params_type"],
         int8_diff=exchanged(spec.model.exchange)["int8_diff"],
         wire_dtype=spec.model.exchange.dtype,
+        rounds_stochastically=spec.rounds_stochastically,
         max_bytes=spec.model.exchange.max_size,
         clip=spec.model.exchange.clip,
         max_examples=spec.workflow.max_examples,

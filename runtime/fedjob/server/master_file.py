@@ -1,4 +1,4 @@
-"""Which jobs keep their master weights in a file.  PURE
+"""Which jobs keep their master weights in a file, and how the others keep small steps.  PURE
 
 A server that replaces its model in each round only rounds the master weights, to send or publish them. Its checkpoint
 can hold the rounded model instead, which sites then download as it is.
@@ -11,6 +11,7 @@ from dataclasses import replace
 from ..api import JobSpec
 from ..tensors import precision
 from ..tensors.safetensors import own_dtypes
+from ..tensors.stochastic_rounding import StochasticRounding
 from ..tensors.tree import LazyTree, Tree
 from ..workflows.algorithm import State, StatePerSite
 
@@ -29,6 +30,16 @@ def convert_initial(spec: JobSpec, model: Tree, include: tuple[str, ...] = ()) -
     narrow = LazyTree(master.layout, master.read)
     precision.skip_master(narrow)
     return narrow
+
+
+def round_new_model(spec: JobSpec, state: State) -> None:
+    """Round a state's new model stochastically, if the next round would discard what its sites do not receive."""
+    traits = spec.workflow.traits
+    if not (spec.rounds_stochastically and traits.builds_on_returned_weights):
+        return
+    is_copy = traits.server_replaces_model and len(spec.training_sites) == 1
+    if isinstance(state.model, LazyTree) and state.model.stored is None and not is_copy:
+        StochasticRounding(spec.workflow.seed, state.round).round_model(state.model, spec.model.exchange.dtype)
 
 
 def skip(spec: JobSpec, state: State) -> None:

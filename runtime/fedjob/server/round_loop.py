@@ -16,7 +16,7 @@ from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
 from ..workflows import finite
 from ..workflows.algorithm import AnyAlgorithm, State
-from . import held_models, unchanged_model
+from . import held_models, master_file, unchanged_model
 from .best_model import BestKeeper
 from .job_run import JobRun, algorithm_of
 from .round_history import RoundStart, append_history, preview_record
@@ -78,6 +78,7 @@ class RoundLoop:
             kind: RoundKind = "Train" if state.round <= workflow.rounds else "Evaluate"
             coordinator.raise_site_defect()  # the round may have closed without that site
             self._watch_for_divergence(before, state)
+            master_file.round_new_model(self._run.spec, state)
             if kind == "Train":
                 unchanged_model.note_round(self._run, before, state)
             self._score_model(algorithm, before, kind)

@@ -261,6 +261,9 @@ class Holdings(Protocol):
     def hold(self, tree: Tree) -> Held:
         """Keep tensors on disk for this round and the next two, for this site and for others."""
 
+    def hold_mean(self, mean: Tree, peers: SitePeers) -> Held:
+        """Hold a result of `weighted_mean`, rounded as spec.model.rounding asks."""
+
     def model(self, held: Held, peers: SitePeers) -> Tree:
         """Return a model, from one of its holders unless it is here. A site's update is refused."""
 

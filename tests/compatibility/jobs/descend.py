@@ -17,7 +17,7 @@ def tensors(seed):
     return {
         "body": random.normal(0, 0.01, (160, 128)).astype(np.float32),
         "head": random.normal(0, 1, 5),
-        "scale": random.normal(0, 1, 3).astype(np.float16),
+        "scale": random.normal(0, 1, 3).astype(np.float32),
     }
 
 

@@ -100,7 +100,7 @@ def test_a_script_may_cast_what_it_sends(trained, sent):
 
 @pytest.mark.parametrize("job", ["Full", "Diff", "masks"])
 @pytest.mark.parametrize("sent", [torch.float32, torch.bfloat16])
-def test_a_script_that_never_shows_its_model_is_warned_unless_it_rounds_itself(job, sent):
+def test_a_script_that_never_shows_its_model_keeps_small_steps_unless_it_rounds_itself(job, sent):
     def train():
         model = torch.nn.Linear(32, 32)
         fedjob.init()
@@ -112,9 +112,8 @@ def test_a_script_that_never_shows_its_model_is_warned_unless_it_rounds_itself(j
 
     workflow, options = JOBS[job]
     result = testing.run(workflow, checkpoint(torch.bfloat16), dict.fromkeys("abc", testing.Script(train)), **options)
-    is_wider = sent == torch.float32
-    assert ("WeightsRounded" in {each.reason for each in result.warnings}) == is_wider
-    assert result.params["bias"].tolist() == [1 + 2**-7 if is_wider and job != "Full" else 1] * 32
+    moved = result.params["bias"].double().mean().item() - 1
+    assert moved == (pytest.approx(0.009, abs=0.002) if sent == torch.float32 else 0)
 
 
 def test_the_final_model_has_trained_tensors_unrounded_beside_the_rest(tmp_path):

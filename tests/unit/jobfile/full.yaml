@@ -68,6 +68,7 @@ spec:
     best: {metric: loss, goal: Minimize}
     deliver: false
     masterWeights: true
+    rounding: Nearest
   server:
     aggregators: 0
     summation: InOrder

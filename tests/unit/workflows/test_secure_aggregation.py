@@ -21,6 +21,7 @@ from fedjob.privacy.secure_aggregation import fixed_point
 from fedjob.privacy.secure_aggregation.double_masking import Participant
 from fedjob.privacy.secure_aggregation.roster import read, to_json
 from fedjob.privacy.secure_aggregation.server.summing import _Sum
+from fedjob.privacy.secure_aggregation.site import masking
 from fedjob.privacy.secure_aggregation.site.frozen_updates import FrozenUpdates
 from fedjob.privacy.secure_aggregation.site.masking import Masker
 from fedjob.privacy.secure_aggregation.tasks import OPEN
@@ -162,11 +163,25 @@ def test_buffers_keep_each_channel_and_integers_and_constants_stay():
     assert not masked.warnings
 
 
-@pytest.mark.parametrize(("weight", "warnings"), [(ord, ["CoarseUpdates"]), (lambda _: 5, [])])
-def test_16_bits_with_unequal_weights_give_a_warning(weight, warnings):
-    masked, plain = both({"w": np.zeros(8, ml_dtypes.bfloat16)}, noisy, weight=weight)
+def test_16_bits_with_equal_weights_need_no_dither():
+    masked, plain = both({"w": np.zeros(8, ml_dtypes.bfloat16)}, noisy, weight=lambda _: 5)
     assert masked.file == plain.file
-    assert [each.reason for each in masked.warnings] == warnings
+    assert not masked.warnings
+
+
+def test_16_bits_with_unequal_weights_keep_the_weighted_mean():
+    masked, plain = both({"w": np.zeros(800, ml_dtypes.bfloat16)}, noisy, weight=ord)
+    error = masked.params["w"].astype(float) - plain.params["w"].astype(float)
+    assert 0 < error.std() < 2**-7 * plain.params["w"].astype(float).std()
+    assert not masked.warnings
+
+
+def test_a_site_that_does_not_dither_16_bits_fails_the_job_before_the_sum_is_opened(monkeypatch):
+    monkeypatch.setattr(masking, "DITHERS", "unknown")  # as in fedjob 0.5
+    monkeypatch.setattr(masking.Masker, "_open", None)
+    with pytest.raises(JobFailed, match="does not dither 16-bit updates") as failure:
+        both({"w": np.zeros(8, ml_dtypes.bfloat16)}, noisy, weight=ord)
+    assert failure.value.reason == "CoarseUpdates"
 
 
 @pytest.mark.parametrize(

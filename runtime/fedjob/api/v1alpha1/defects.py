@@ -66,6 +66,11 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         subject="column",
     ),
     # Privacy
+    "CoarseUpdates": DefectKind(
+        "The server could recover the 16-bit updates of single sites from their secure sum.",
+        "Upgrade fedjob in the training image, or set spec.workflow.options.weighting to Uniform.",
+        weakens_protection=True,
+    ),
     "ProbesSkipped": DefectKind(
         "The gradients of the records could not be checked for independence, so ε is unverified.",
         "Run on Linux, and move processes, connections and waits for other threads out of the batch loop.",

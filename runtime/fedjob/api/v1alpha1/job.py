@@ -367,7 +367,7 @@ class Exchange(Part):
     dtype: Literal["Keep", "F32", "BF16", "F16"] = Field(
         default="Keep",
         description="Floating-point dtype on the wire, in both directions. Wider weights are rounded to it "
-        "for the transfer only: scripts keep their own dtypes, and the server keeps its unrounded model. "
+        "for the transfer only: scripts keep their own dtypes, and with differences, so does the server. "
         "Keep: each tensor's own dtype.",
     )
     filters: tuple[Filter, ...] = Field(
@@ -460,6 +460,12 @@ class ModelSpec(Part):
         description="Whether the server computes tensors of fewer than 32 bits as float32. false needs "
         "exchange.params: Full, neither secure aggregation nor differential privacy, and one of "
         f"{', '.join(REPLACING)}. Such a job stores no float32 copy with either value. Default: true.",
+    )
+    rounding: Literal["Nearest", "Stochastic"] | None = Field(
+        default=None,
+        description="How whole weights and their mean are rounded to fewer than 32 bits. Stochastic: up or down by "
+        "random numbers from the workflow's seed, so that small changes add up over rounds. Nearest: a change of less "
+        "than half a step is lost. Default: Stochastic.",
     )
 
     @property
@@ -908,6 +914,12 @@ class JobSpec(Part):
             return
         if setting := self.setting_with_small_steps():
             yield Broken(("model", "masterWeights"), False, f"true with {setting}: small steps would be rounded away")
+
+    @property
+    def rounds_stochastically(self) -> bool:
+        """Whether weights are rounded stochastically. Differences need not be, as master weights add them up."""
+        is_private = self.privacy.masks or self.privacy.differential is not None
+        return self.model.rounding == "Stochastic" and self.model.exchange.params == "Full" and not is_private
 
     def setting_with_small_steps(self) -> str:
         """Return the first setting with which the server adds steps to its model, for a message; "" if none."""

@@ -84,6 +84,9 @@ class Step(Enum):
     REPLACE = auto()
     """Each number is replaced with a site's value, or with a mean or median of the sites' values. Such a workflow needs
     no master weights, and need not tell buffers from weights."""
+    REBUILT = auto()
+    """The step is computed, but from the sites' weights and not from their changes. Whole weights then erase what only
+    the master weights held."""
     COMPUTED = auto()
     """The step depends on more: a learning rate of the server, or the norms or distances of whole updates."""
     MOMENTUM = auto()
@@ -235,6 +238,11 @@ class Traits:
     def server_replaces_model(self) -> bool:
         """Whether the server replaces its model with the sites' weights, and adds no step that could be rounded away."""
         return self.step is Step.REPLACE and self.model in (Model.AT_SERVER, Model.PER_SITE)
+
+    @property
+    def builds_on_returned_weights(self) -> bool:
+        """Whether the next model starts from the sites' weights, so that it is only as precise as what they received."""
+        return self.step in (Step.REPLACE, Step.REBUILT)
 
     @property
     def treats_tensors_alike(self) -> bool:

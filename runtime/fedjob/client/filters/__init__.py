@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from ...api import Filter
 from ...model import ParamsType
 from ...tensors.safetensors import Encoder
+from ...tensors.stochastic_rounding import StochasticRounding
 from ...tensors.tree import Tree, from_encoder, to_encoder
 from .clip import Clip
 from .difference import Difference
@@ -16,14 +17,22 @@ from .stage import Stage, Update
 
 
 def stages(
-    filters: Iterable[Filter], dtype: str, *, differs: bool, packs: bool = False, feedback: Feedback | None = None
+    filters: Iterable[Filter],
+    dtype: str,
+    *,
+    differs: bool,
+    packs: bool = False,
+    feedback: Feedback | None = None,
+    stochastic: StochasticRounding | None = None,
 ) -> list[Stage]:
     """Return the stages of an update by `spec.model.exchange`, in their order.
 
     differs: whether it is a difference. packs: whether it is quantized after them. feedback: of the previous update.
+    stochastic: see `Rounding`.
     """
     clips = (Clip(each.clip, each.buffer_clip) for each in filters)
-    return [*([Difference()] if differs else []), *([feedback] if feedback else []), *clips, Rounding(dtype, packs)]
+    rounding = Rounding(dtype, packs, stochastic)
+    return [*([Difference()] if differs else []), *([feedback] if feedback else []), *clips, rounding]
 
 
 def passed(

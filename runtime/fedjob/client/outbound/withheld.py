@@ -36,7 +36,7 @@ WARNINGS = REJECTION_CAUSES | frozenset({
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "ScoresLeftOut",
     "TaskNotAnswered",
     "ReferenceUnchecked",
-    "WeightsRounded", "NoRoomForDeltas",
+    "NoRoomForDeltas",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 _FIXED_WARNINGS = {

@@ -24,7 +24,8 @@ from ...model.task_kinds import EVALUATE, OFFER, SUBMIT, TRAIN
 from ...tensors import model_buffers
 from ...tensors.precision import choosing, master_form, unmatched_patterns, wire_form
 from ...tensors.safetensors import Encoder
-from ...tensors.tree import Tree, from_encoder, with_layout
+from ...tensors.stochastic_rounding import StochasticRounding
+from ...tensors.tree import LazyTree, Tree, from_encoder, with_layout
 from ...transport.objects.chunks import CHUNK_BYTES
 from ...transport.objects.tensor_file import TensorFile
 from ...transport.wire import wire_pb2 as wire
@@ -91,6 +92,15 @@ class Holder(Layer):
     def hold(self, tree: Tree) -> Held:
         """See `Holdings.hold`."""
         return self._synced(self._files.add(self._unmarked(tree)))
+
+    def hold_mean(self, mean: Tree, peers: peers.SitePeers) -> Held:
+        """See `Holdings.hold_mean`."""
+        assert isinstance(mean, LazyTree)
+        assert isinstance(peers, SitePeers)
+        if peers.rounds_stochastically:
+            rounding = StochasticRounding(self._config.workflow.get("seed", 0), peers.round + 1)
+            rounding.round_model(mean, self._config.wire_dtype)
+        return self.hold(mean)
 
     def model(self, held: Held, peers: peers.SitePeers) -> Tree:
         """See `Holdings.model`."""
@@ -175,6 +185,7 @@ class Holder(Layer):
             header=task.header,
             counted=task.counted,
             rounds=task.rounds,
+            rounds_stochastically=task.rounds_stochastically,
         )
 
     def _submitted(self, held: Held, master: Tree, others: SitePeers) -> Tree:

@@ -115,6 +115,7 @@ class SitePeers:
 
     task: the one on which this site works; None outside of a task. received: returns `Header.received` for a result.
     mail: None in built-in workflows, which encrypt the files and batches that sites exchange themselves.
+    rounds_stochastically: what the server asks for in that task.
     """
 
     def __init__(
@@ -124,7 +125,10 @@ class SitePeers:
         task: wire.Key | None = None,
         received: Callable[[], Sequence[tuple[str, int, bool]]] = tuple,
         mail: Mail | None = None,
+        *,
+        rounds_stochastically: bool = False,
     ) -> None:
+        self.rounds_stochastically = rounds_stochastically
         self._mail = mail
         self._line, self._config, self._task, self._received = line, config, task, received
         self._sent = Counter[str]()
@@ -213,7 +217,9 @@ class SitePeers:
         self, task: wire.Task, handler: Handler, if_gone: Mapping[str, str] | None
     ) -> tuple[wire.Announce, list[Encoder]]:
         """Return the result of a task, ready to submit; it is declined if the handler fails."""
-        peers = SitePeers(self._line, self._config, task.key, mail=self._mail)
+        peers = SitePeers(
+            self._line, self._config, task.key, mail=self._mail, rounds_stochastically=task.rounds_stochastically
+        )
         try:
             asked = self._asked(task)
             with scratch.using(partial(ScratchFile, self._config.work)):

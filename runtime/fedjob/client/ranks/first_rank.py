@@ -170,6 +170,7 @@ class FirstRank(Rank):
         result = self._round_if_wider(result)
         if self._is_held_back:  # encoding would store a noised update, which a resumed job would send
             return self._await_failure(), result
+        messages.keep_base_for_narrower_script(self._top, result)
         try:
             announce, parts = self._encode_result(result)
         except LocalProtocolError:
@@ -218,11 +219,6 @@ class FirstRank(Rank):
         dtype = checkpoint_fit.find_narrower_dtype(getattr(result.model, "params", None), layout, config.wire_dtype)
         if not dtype:
             return result
-        self._module_watch.warn_once(
-            "WeightsRounded",
-            f"the script sends float32 weights, but the global model is {dtype}, so small updates can be lost to "
-            "rounding; call fedjob.init(model.state_dict()) with a float32 model at every site, and start a new job",
-        )
         return replace(result, config=config.model_copy(update={"wire_dtype": dtype}))
 
     def _encode_result(self, result: Result) -> Announcement:

@@ -33,6 +33,12 @@ def find_narrower_dtype(params: Any, received: Layout, limit: str) -> str:
     return dtypes.pop() if MASTER in sent else ""
 
 
+def is_narrower(params: Any, received: Layout) -> bool:
+    """Return whether a result has 16 bits for a tensor that the script has received as float32."""
+    wide = {spec.name for spec in received.specs if spec.dtype == MASTER}
+    return any(leaves.dtype_code(each) in HALVES for name, each in leaves.leaves(params).items() if name in wide)
+
+
 def match_ties(params: Any, names: Collection[str], module: Any, chosen: Chosen) -> Any:
     """Return params in which each tied tensor has those of its names that the global model has. module: may be None."""
     if not isinstance(params, Mapping) or set(filter(chosen, map(str, params))) == set(names):

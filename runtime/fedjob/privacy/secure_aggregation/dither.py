@@ -9,37 +9,41 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+import ml_dtypes
 import numpy as np
 
-from ...tensors.safetensors import TensorSpec
+from ...tensors.conversion import widened
+from ...tensors.dtypes import FLOATS, numpy_dtype
+from ...tensors.safetensors import TensorSpec, own_dtypes
+from ...tensors.stochastic_rounding import is_narrow
 from ...tensors.tree import Block, LazyTree, Tree
 from . import masks
+from .widened_weights import find_widened
 
-DITHERED = ("F32", "F64")  # in narrower dtypes, one last place is too large an error
 _EXPONENT_BITS = {4: 0xFF << 23, 8: 0x7FF << 52}  # by the size of a number
 
 
 def dithered(update: Tree, base: Tree, exponents: Mapping[str, int], seed: bytes) -> Tree:
     """Return a difference from `base` with up to half a last place added to each number that has changed.
 
-    exponents: by tensor; they still bound the result. seed: unknown to the server.
+    Its blocks have at least 32 bits. exponents: by tensor; they still bound the result. seed: unknown to the server.
     """
     zeros = LazyTree(update.layout, lambda _, start, stop: np.zeros(stop - start, np.int32))
     random = masks.masked(zeros, [seed], ())
+    trained_in = {spec.name: spec.dtype for spec in base.layout.specs}
+    trained_in |= own_dtypes(base.layout)
+    trained_in |= find_widened(update, base)
 
     def read(spec: TensorSpec, start: int, stop: int) -> Block:
-        change, origin = update.read(spec, start, stop), base.layout.by_name[spec.name]
-        if spec.dtype not in DITHERED or origin.dtype not in DITHERED:
+        change = update.read(spec, start, stop)
+        if spec.dtype not in FLOATS:
             return change
-        stored = base.read(origin, start, stop)
-        old = stored.astype(change.dtype, copy=False)
+        change = change.astype(np.float64, copy=False) if spec.dtype == "F64" else _to_float32(change)
+        old = widened(base.read(base.layout.by_name[spec.name], start, stop)).astype(change.dtype, copy=False)
         with np.errstate(all="ignore"):  # the model may have constants that are not finite
-            place = np.minimum(_binade(old), _binade(old + change))
-            place *= np.finfo(stored.dtype).eps
-            np.minimum(place, _binade(change), out=place)
             noise = random.read(spec, start, stop).astype(change.dtype)
             noise *= 2.0**-32
-            noise *= place
+            noise *= _measure_grid(old, change, trained_in[spec.name], spec.dtype)
             noise += change
             most = np.ldexp(change.dtype.type(1), exponents[spec.name])
             return noise.clip(-most, most, out=noise)
@@ -47,7 +51,31 @@ def dithered(update: Tree, base: Tree, exponents: Mapping[str, int], seed: bytes
     return LazyTree(update.layout, read)
 
 
+def _measure_grid(old: Block, change: Block, weight_dtype: str, change_dtype: str) -> Block:
+    """Return the distance between the values that each change could have had, or less, so that it keeps its sign."""
+    new = old + change
+    if is_narrow(weight_dtype):
+        place = _last_place(new, weight_dtype)
+    else:
+        place = np.minimum(_binade(old), _binade(new))
+        place *= np.finfo(numpy_dtype(weight_dtype)).eps
+    if is_narrow(change_dtype):
+        np.maximum(place, _last_place(change, change_dtype), out=place)
+    return np.minimum(place, _binade(change), out=place)
+
+
+def _last_place(block: Block, dtype: str) -> Block:
+    """Return the step of a narrow dtype at each value; 0 at 0, so that a variance cannot turn negative."""
+    limits = ml_dtypes.finfo(numpy_dtype(dtype))  # type: ignore[no-untyped-call]
+    binade = _binade(block)
+    return binade.clip(None, float(limits.smallest_subnormal)).clip(binade * float(limits.eps), None)
+
+
 def _binade(block: Block) -> Block:
     """Return the largest power of two within each magnitude."""
     bits: Block = block.view(f"i{block.itemsize}") & _EXPONENT_BITS[block.itemsize]
     return bits.view(block.dtype)
+
+
+def _to_float32(block: Block) -> Block:
+    return widened(block).astype(np.float32, copy=False)

@@ -138,6 +138,7 @@ class InFlight:
             masters=task.parts,
             attempt=dispatcher.attempt,
             packed=written.packed,
+            rounds_stochastically=dispatcher.limits.rounds_stochastically,
         )
         return state, files
 

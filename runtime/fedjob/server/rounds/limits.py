@@ -26,6 +26,7 @@ class Limits:
     active_seconds: float
     params_type: str = ParamsType.FULL
     wire_dtype: str = KEEP
+    rounds_stochastically: bool = False  # whether sites round weights as spec.model.rounding: Stochastic asks
     max_bytes: int = 1 << 62
     max_examples: int | None = None
     int8_diff: bool = False

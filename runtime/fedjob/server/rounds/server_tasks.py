@@ -99,6 +99,7 @@ class ServerTasks:
             note=is_note,
             encodings=task.encodings,
             packed=written.packed,
+            rounds_stochastically=self._dispatcher.limits.rounds_stochastically,
         )
 
     def _encode_header(self, task: Message) -> str:

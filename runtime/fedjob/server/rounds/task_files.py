@@ -61,6 +61,7 @@ class TaskFiles:
     without results. results: by site. records: of the results, for the history. returned: results for the
     site that has sent the task, with their journal entries.
     encodings: see `Message`. packed: smaller files of parts with tied tensors; see `packed_parts`.
+    rounds_stochastically: see `Limits`.
     """
 
     key: TaskKey
@@ -72,6 +73,7 @@ class TaskFiles:
     note: bool = False
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
     packed: Mapping[str, TensorFile] = field(default_factory=dict)
+    rounds_stochastically: bool = False
     results: dict[str, Message] = field(default_factory=dict)
     records: dict[str, SiteRound] = field(default_factory=dict)
     refused: dict[str, Absence] = field(default_factory=dict)  # by the workflow, after they were accepted
@@ -91,6 +93,7 @@ class TaskFiles:
         task = wire.Task(key=wire_key(self.key), attempt=self.attempt, parts=parts, header=self.header, note=self.note)
         task.exact_buffers = True  # see wire.proto
         task.takes_packed = self.takes_packed
+        task.rounds_stochastically = self.rounds_stochastically
         return wire.Downward(task=task)
 
     @property

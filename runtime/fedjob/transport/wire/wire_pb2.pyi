@@ -253,7 +253,7 @@ class Welcome(_message.Message):
     def __init__(self, version: _Optional[str] = ..., protocol: _Optional[int] = ...) -> None: ...
 
 class Task(_message.Message):
-    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds", "takes_packed", "inline_bytes")
+    __slots__ = ("key", "attempt", "parts", "header", "note", "counted", "exact_buffers", "rounds", "takes_packed", "inline_bytes", "rounds_stochastically")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
@@ -264,6 +264,7 @@ class Task(_message.Message):
     ROUNDS_FIELD_NUMBER: _ClassVar[int]
     TAKES_PACKED_FIELD_NUMBER: _ClassVar[int]
     INLINE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    ROUNDS_STOCHASTICALLY_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
     parts: _containers.RepeatedCompositeFieldContainer[Part]
@@ -274,7 +275,8 @@ class Task(_message.Message):
     rounds: int
     takes_packed: bool
     inline_bytes: int
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ..., takes_packed: _Optional[bool] = ..., inline_bytes: _Optional[int] = ...) -> None: ...
+    rounds_stochastically: bool
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., note: _Optional[bool] = ..., counted: _Optional[int] = ..., exact_buffers: _Optional[bool] = ..., rounds: _Optional[int] = ..., takes_packed: _Optional[bool] = ..., inline_bytes: _Optional[int] = ..., rounds_stochastically: _Optional[bool] = ...) -> None: ...
 
 class Relayed(_message.Message):
     __slots__ = ("key", "site", "parts", "header", "reason", "message")

@@ -102,4 +102,4 @@ def _mix(files: Holdings, task: Message, peers: SitePeers) -> Message:
             raise PeerFailed(site, why.reason, why.message)
     mean = aggregation.weighted_mean(list(z.values()), aggregation.normalized([task.meta[site] for site in z]))
     finite.watch(mean, z[peers.me], f"the mean at {peers.me}")
-    return Message(task.kind, task.round, held={MODEL: files.hold(mean)})
+    return Message(task.kind, task.round, held={MODEL: files.hold_mean(mean, peers)})

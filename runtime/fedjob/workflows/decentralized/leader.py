@@ -110,4 +110,4 @@ def _lead(files: Holdings, task: Message, peers: SitePeers) -> Message:
         return Message(task.kind, task.round, meta=write_refusals(refused))
     mean = weighted_mean(list(valid.values()), normalized([task.meta[site] for site in valid]))
     finite.watch(mean, master, f"the mean at {peers.me}")
-    return Message(task.kind, task.round, meta=write_refusals(refused), held={MODEL: files.hold(mean)})
+    return Message(task.kind, task.round, meta=write_refusals(refused), held={MODEL: files.hold_mean(mean, peers)})

@@ -35,7 +35,7 @@ class FedBuff(Workflow):
         schedule=Schedule.ASYNCHRONOUS,
         sites_send=Sends.UPDATE,
         aggregation=Aggregation.MEAN,
-        step=Step.COMPUTED,
+        step=Step.REBUILT,
         correction=Correction.NONE,
         accepts_new_tensors=False,
         reveals_one_site=None,

@@ -30,18 +30,19 @@ from ....tensors import model_buffers, scratch
 from ....tensors.dtypes import FLOATS
 from ....tensors.precision import first_beyond, wire_form
 from ....tensors.safetensors import Layout, TensorSpec
+from ....tensors.stochastic_rounding import is_narrow
 from ....tensors.tree import Block, LazyTree, Tree
 from ....workflows.aggregation import WEIGHTINGS, Summed, stepped
 from ....workflows.algorithm import AnyAlgorithm
 from ....workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
 from ....workflows.peers import Answers, Close, Message, ServerPeers
 from .. import double_masking, fixed_point, masks
-from ..dither import DITHERED
 from ..fixed_point import Scale
 from ..roster import Frozen, Member, Roster, read, shares, to_json
 from ..shares import read_shares
 from ..tasks import (
     DIGEST,
+    DITHERS,
     FROZEN,
     INTRODUCTIONS,
     MASK,
@@ -57,10 +58,6 @@ from ..tasks import (
 from .scores import pool_masked_scores
 
 _SHARES_BYTES = 1 << 14
-_COARSE = (
-    "updates have 16 bits or fewer and unequal weights, so the server may be able to take their secure sum apart; set "
-    "spec.workflow.options.weighting to Uniform, or train and exchange float32"
-)
 
 
 @dataclass(frozen=True)
@@ -144,12 +141,12 @@ class _Sum:
             mean = self._discarded("its roster has changed")
         else:
             roster, uploads = self._uploads()
+            self._require_dither(roster, uploads)
             self._peers.sync()  # from here on, no power cut may lead to another roster
             try:
                 mean = self._mean(roster, self._opened(roster, uploads))
             except _NewKeys as e:
                 mean = self._discarded(f"the keys of {e} have changed")
-            self._mind_resolution(roster)
         summed = Summed(mean)
         return [replace(update, parts={"params": summed}) for update in self._updates.values()]
 
@@ -294,11 +291,14 @@ class _Sum:
             raise JobFailed("OutOfRange", f"{round_text(roster.round)}: {what}")
         return mean
 
-    def _mind_resolution(self, roster: Roster) -> None:
-        """Warn if the sum has more bits than the updates in it: then it may determine them."""
-        coarse = any(spec.dtype in FLOATS - {*DITHERED} for spec in self._sent.specs)
-        if coarse and not roster.has_equal_weights and not self._settings.noised:
-            self._peers.warn("CoarseUpdates", _COARSE)
+    def _require_dither(self, roster: Roster, uploads: Mapping[str, Message]) -> None:
+        """Raise JobFailed if the sum would determine updates, because it has more bits than they do."""
+        is_coarse = any(is_narrow(spec.dtype) for spec in self._sent.specs)
+        if not is_coarse or roster.has_equal_weights or self._settings.noised:
+            return
+        sites = [site for site, upload in uploads.items() if upload.meta.get(DITHERS) is not True]
+        cause = "has a version of fedjob that does not dither 16-bit updates"
+        self._peers.require_accepted(*(Defect("CoarseUpdates", f"site {site} {cause}", site) for site in sites))
 
 
 def _shares_of(roster: Roster) -> OpaqueBytes:

@@ -40,7 +40,7 @@ from ..dither import dithered
 from ..double_masking import Participant
 from ..roster import Frozen, Roster, objection, objection_to_mask, read, to_json
 from ..shares import shares_part
-from ..tasks import DIGEST, FROZEN, INTRODUCTIONS, MASK, MASKED, NEW_KEY, OPEN, ROSTER, SCORES, SEALED, SHARES
+from ..tasks import DIGEST, DITHERS, FROZEN, INTRODUCTIONS, MASK, MASKED, NEW_KEY, OPEN, ROSTER, SCORES, SEALED, SHARES
 from .frozen_updates import FrozenUpdates, NotFinite
 from .masked_scores import MaskedScores
 
@@ -141,7 +141,7 @@ class Masker(Layer):
         own = Participant(roster, site, self._key.private)
         masked = own.masked(fixed_point.quantized(numbers, roster.scales, roster.share(site)))
         parts = {MASKED: masked, SHARES: shares_part(own.sealed_shares())}
-        return Message(MASK.name, task.round, parts, meta={DIGEST: roster.digest.hex()})
+        return Message(MASK.name, task.round, parts, meta={DIGEST: roster.digest.hex(), DITHERS: True})
 
     def _dithered(self, roster: Roster, frozen: Frozen, update: TensorFile) -> Tree | None:
         """Return the update, dithered if its weighted sum could be taken apart; None if its model is lost."""
