@@ -30,7 +30,7 @@ NOT_ANSWERED = (
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 WARNINGS = REJECTION_CAUSES | frozenset({
-    "GpuUnusable", "IntegersUnchanged", "MetricLeftOut",
+    "GpuUnusable", "MetricLeftOut",
     "MetricReplaced", "MetricsWithheld",
     "OptimizerReset", "StateNotRestored",
     "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "ScoresLeftOut",
@@ -44,8 +44,6 @@ _FIXED_WARNINGS = {
 }
 WARNINGS_UNDER_NOISE = dict.fromkeys([*REJECTION_CAUSES, "GpuUnusable"], UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
-    "IntegersUnchanged": "the site returns integer tensors as it received them, because no noise covers them; make a "
-    "tensor a float if it must be trained",
     **_FIXED_WARNINGS,
 }
 """Those of them that no data can cause, each with the text that leaves."""
