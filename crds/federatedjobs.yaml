@@ -1979,6 +1979,8 @@ spec:
                       enum:
                       - ModelNotLoaded
                       - ModelUnchanged
+                      - ExamplesNotStated
+                      - MetricNotReported
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance

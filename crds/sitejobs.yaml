@@ -1219,6 +1219,8 @@ spec:
                       enum:
                       - ModelNotLoaded
                       - ModelUnchanged
+                      - ExamplesNotStated
+                      - MetricNotReported
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance

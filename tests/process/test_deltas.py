@@ -174,7 +174,7 @@ def after_send(number):
 """
     slow = run(hooks, rounds=4, sites="a", model={})
     assert slow.job.seen("seen") == [ONLY_UP, BOTH, NONE, NONE]
-    assert slow.log("a").count("NoRoomForDeltas") == 1
+    assert slow.log("a").count("VolumeTooSmall") == 1
     assert "raise ephemeral-storage" in (slow.folder / "report.html").read_text()
 
 

@@ -136,7 +136,7 @@ def test_a_local_run_fits_into_the_estimate_with_the_files_of_its_sites(fields, 
     estimate = needed_bytes(spec, master, size_of(WORKFLOWS[spec.workflow.type].start(master)))
     volume(job / "runs", (estimate + sites_bytes(spec, master)) / MODEL_BYTES + bool(spec.model.initial) + 0.2)
     job.run()
-    assert not re.search("VolumeTooSmall|DiskFull|NoRoomForDeltas|restart", job.output), job.output
+    assert not re.search("VolumeTooSmall|DiskFull|restart", job.output), job.output
 
 
 @pytest.mark.nightly

@@ -119,4 +119,4 @@ def test_the_server_waits_for_a_script_that_logs_and_names_one_that_outlives_it(
             time.sleep(1)
         assert server.wait() == 0
     assert len(stored(server)) == 14
-    assert [(w["reason"], w["sites"]) for w in server.status["warnings"]] == [("ScriptOutlivedJob", ["a"])]
+    assert [(w["reason"], w["sites"]) for w in server.status["warnings"]] == [("ValuesDropped", ["a"])]

@@ -48,6 +48,4 @@ def test_a_server_with_an_older_state_warns_and_its_site_goes_back_with_it(in_ro
     assert site.answer(task, MODEL).reason == "PastRound"
     for number in range(3):
         assert site.answer(site.task(number=number), MODEL).accepted
-    assert [(w["reason"], w["message"]) for w in run.status["warnings"]] == [
-        ("RoundsRepeated", "the server's volume has only 0 of 2 completed rounds; the others run again")
-    ]
+    assert "the server's volume has only 0 of 2 completed rounds; the others run again" in run.log("server")

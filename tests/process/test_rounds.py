@@ -223,23 +223,6 @@ def test_a_job_ends_early_and_still_evaluates(
 
 
 @pytest.mark.nightly
-def test_a_stop_metric_that_no_site_sends_is_a_condition_with_those_that_they_send(
-    host: Callable[..., Hosted], until: Callable[..., Any]
-) -> None:
-    run = host("a", workflow={"rounds": 2, "stopWhen": {"metric": "acuracy", "goal": "Maximize", "patienceRounds": 1}})
-    a = run.puppet("a")
-    a.offer(ZEROS)
-    answer(0, a, metrics={"accuracy": 0.5})
-    until(lambda: run.status.get("conditions"))
-    (condition,) = run.status["conditions"]
-    assert (condition["type"], condition["reason"]) == ("StopMetricMissing", "NotSent")
-    assert "accuracy" in condition["message"]
-    answer(1, a, metrics={"accuracy": 0.5})
-    assert_over(a)
-    assert run.wait() == 0
-
-
-@pytest.mark.nightly
 def test_each_round_asks_as_many_sites_as_the_job_says(host: Callable[..., Hosted]) -> None:
     run = host("abcd", workflow={"rounds": 6, "clientsPerRound": 2, "quorum": 2, "seed": 3})
     puppets = {name: run.puppet(name) for name in "abcd"}

@@ -277,23 +277,29 @@ def test_a_new_learning_rate_applies_within_the_schedule(anew):
     assert {int(each["step"]) for each in trainer.optimizer.state.values()} == {6}
 
 
-def test_every_evaluation_of_a_task_is_reported_except_what_is_no_number(warned):
+def test_every_number_of_every_evaluation_is_reported_unless_it_describes_a_row(warned):
     def make():
         metrics = {"survival_time": 2.0, "per_class": np.array([0.25, 0.75]), "report": "text"}
         args = arguments(eval_strategy="epoch", save_strategy="epoch")
         data = {"near": ROWS[:4], "far": ROWS[4:]}
-        return Trainer(Net(), args, train_dataset=ROWS, eval_dataset=data, compute_metrics=lambda _: dict(metrics))
+
+        def compute_metrics(found):
+            return {**metrics, "person": {"f1": 0.5}, "per_row": np.zeros(len(found.predictions))}
+
+        return Trainer(Net(), args, train_dataset=ROWS, eval_dataset=data, compute_metrics=compute_metrics)
 
     def train(trainer):
         trainer.evaluate()
         trainer.evaluate(ROWS, metric_key_prefix="test")
+        trainer.evaluate(ROWS[:3], metric_key_prefix="test")
         trainer.train()
 
     result, _ = in_job(make, train, rounds=2)
-    names = {f"{prefix}_{name}" for prefix in ("eval_near", "eval_far", "test") for name in ("loss", "survival_time")}
+    kinds = ("loss", "survival_time", "per_class/0", "per_class/1", "person/f1")
+    names = {form.format(kind) for form in ("eval_near_{}", "eval_far_{}", "test_{}", "test_{}_2") for kind in kinds}
     assert [set(record.sites["a"].metrics) for record in result.history] == [names] * 2
-    assert {reason for reason, _ in warned} == {"MetricLeftOut"}
-    assert "eval_near_per_class" in warned[0][1]
+    assert {reason for reason, _ in warned} == {"ValuesDropped"}
+    assert "eval_near_per_row" in warned[0][1]
 
 
 def test_an_evaluation_in_half_precision_does_not_round_the_model():

@@ -71,6 +71,15 @@ def explain(defects: Sequence[Defect], accept: Sequence[Acceptance] | None) -> J
     return JobFailed(first.reason, f"{cause}{further}. {kind.remedy} If this is intended{consent}, {edit}")
 
 
+class DefectsFound(JobFailed):
+    """Raised by code that does not know `spec.accept`. The server words the failure for the job."""
+
+    def __init__(self, defects: Sequence[Defect]) -> None:
+        failure = explain(defects, None)
+        super().__init__(failure.reason, failure.message)
+        self.defects = defects
+
+
 def _propose_entries(defect: Defect) -> list[dict[str, str]]:
     """Return the narrowest entries of `spec.accept` that cover a defect."""
     entry = {"reason": defect.reason}

@@ -12,10 +12,11 @@ from typing import IO, Any, BinaryIO, Protocol
 
 from .. import __version__
 from ..api.config import SiteConfig
+from ..api.defects import Defect, is_accepted
 from ..base.failure import Failure
 from ..base.files import atomic_writer, remove_temporary
 from ..errors import CodecError, LocalProtocolError, PeerFailed
-from ..model import PARTS, FLModel, MetaKey, ParamsType, values
+from ..model import PARTS, FLModel, MetaKey, ParamsType, find_weight_source, values
 from ..model.description import listed
 from ..model.header import Cutback, Header, read_header
 from ..model.script_dtypes import DTYPES
@@ -30,6 +31,7 @@ from ..transport.objects.tensor_file import TensorFile, read_layout
 from ..transport.wire import declines
 from ..transport.wire import wire_pb2 as wire
 from ..transport.wire.status import Gone
+from ..workflows.example_counts import MIXED
 from ..workflows.steps import minus
 from ..workflows.validation import mismatch
 from .connection import JobOver, Take
@@ -369,6 +371,7 @@ def encode(result: Result) -> tuple[Header, dict[str, Encoder]]:
         base=digest,
         whole=whole,
         clipped=clipped,
+        weight_source=_name_weight_source(result),
     )
     if config.noise and parts:  # no tensor may leave without noise, which only the layer for it adds
         raise LocalProtocolError(NO_OPTIMIZER)
@@ -383,6 +386,14 @@ def _check_content(model: object, *, evaluating: bool) -> None:
         raise ValueError("send(model): an evaluation needs metrics")
     if model.metrics is None and model.params is None:
         raise ValueError("send(model): neither params nor metrics are set")
+
+
+def _name_weight_source(result: Result) -> str:
+    """Return what an update's weight counts, for the server to compare; "" if the job accepts any weight here."""
+    config = result.config
+    if not result.is_of_training or is_accepted(config.accept, Defect(MIXED, "", config.site)):
+        return ""
+    return find_weight_source(result.model)
 
 
 def _count_tested(meta: Mapping[str, Any]) -> float:

@@ -13,10 +13,10 @@ from ..errors import LocalProtocolError
 from ..model.score_counts import packed, unpacked
 from ..tabular.columns import plain_numbers
 from ..telemetry import scores
+from ..telemetry.warnings import SCORES_INCOMPLETE
 from ..tensors.tree import Block
 
 _CALL = "add_scores(): "
-_LEFT_OUT = "ScoresLeftOut"
 _SPARE_BYTES = 4096  # of a header, for what the holder of a model adds
 
 
@@ -36,7 +36,9 @@ class TaskScores:
             raise LocalProtocolError(f"{_CALL}this task already has other scores; {fix}")
         self.packed = text
         if self._rank:
-            self._warn(_LEFT_OUT, f"{_CALL}only the rows of rank 0 count; gather all rows, and call it on rank 0 alone")
+            self._warn(
+                SCORES_INCOMPLETE, f"{_CALL}only the rows of rank 0 count; gather all rows, and call it on rank 0 alone"
+            )
 
     def metrics(self) -> dict[str, float]:
         """Return the metrics of this site's rows alone."""
@@ -47,7 +49,7 @@ class TaskScores:
         whole = json.dumps({**json.loads(header), "scores": text}, ensure_ascii=False)
         if len(whole.encode()) + _SPARE_BYTES <= ANSWER_TEXT.value:
             return whole
-        self._warn(_LEFT_OUT, f"metrics, meta and scores exceed {ANSWER_TEXT.value} bytes; send less meta")
+        self._warn(SCORES_INCOMPLETE, f"metrics, meta and scores exceed {ANSWER_TEXT.value} bytes; send less meta")
         return header
 
 

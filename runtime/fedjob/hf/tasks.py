@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 from ..model import FLModel
 from ..training import random_state
 from ..training.patches import Patches, overridden
+from ..training.repeated_metrics import add_metrics
 from ..training.shards import ShardedExchange
 from . import callbacks, scores
 from .backend import Backend
@@ -38,26 +40,24 @@ class Tasks:
 
     def evaluate(self, *args: Any, **options: Any) -> Any:
         """Evaluate the global model before `train`, for the metrics of the round; the trainer's own model after it."""
+        rows: dict[str, int] = {}
         with self._scoring() as of_task, overridden(self._client.scores, ignored=not of_task), Patches() as patches:
             if of_task:
-                patches.wrap(self._trainer, "evaluation_loop", self._count_rows)
+                patches.wrap(self._trainer, "evaluation_loop", partial(_count_rows, rows))
             found = self._evaluate(*args, **options)
         if of_task:
-            known, new = self._exchange.metrics or {}, scores.numbers(self._client, found)
-            if replaced := [name for name in new if name in known and abs(new[name] - known[name]) > 0]:
-                self._client.warn(
-                    "MetricReplaced",
-                    f"a second evaluate() of the same model has replaced {replaced[0]} with another value; to report "
-                    "both, give each call its own metric_key_prefix",
-                )
-            self._exchange.metrics = known | new
+            self._add_metrics(found, rows)
         return found
 
-    def _count_rows(self, evaluation_loop: Any, *args: Any, **options: Any) -> Any:
-        """Evaluate one data set, and note its rows on all ranks."""
-        output = evaluation_loop(*args, **options)
-        self._exchange.evaluated |= dict.fromkeys(output.metrics or (), output.num_samples)
-        return output
+    def _add_metrics(self, found: Mapping[str, Any], rows: Mapping[str, int]) -> None:
+        """Add the result of an evaluation to the metrics of the round. rows: behind each entry, where known."""
+        metrics: dict[str, float] = {}
+        evaluated: dict[str, int] = {}
+        for name, value in found.items():
+            items = scores.numbers(self._client, {name: value}, rows.get(name))
+            metrics |= items
+            evaluated |= dict.fromkeys(items, rows.get(name, 0))
+        add_metrics(self._exchange, metrics, evaluated)
 
     def predict(self, *args: Any, **options: Any) -> Any:
         """Predict with the model that `evaluate` would score. The result stays at the site."""
@@ -124,3 +124,10 @@ class Tasks:
             if of_task and hasattr(trainer.optimizer, "eval"):  # a schedule-free one would mix in its own weights
                 stack.enter_context(overridden(trainer.optimizer, eval=lambda: None))
             yield of_task
+
+
+def _count_rows(rows: dict[str, int], evaluation_loop: Any, *args: Any, **options: Any) -> Any:
+    """Evaluate one data set, and note in `rows` how many it has on all ranks."""
+    output = evaluation_loop(*args, **options)
+    rows.update(dict.fromkeys(output.metrics or (), output.num_samples))
+    return output

@@ -21,6 +21,14 @@ class ParamsType(enum.StrEnum):
     DIFF = "DIFF"  # new weights minus received weights
 
 
+class WeightSource(enum.StrEnum):
+    """What the weight of an update counts, in the order of preference."""
+
+    EXAMPLES = "Examples"
+    STEPS = "Steps"
+    DEFAULT = "Default"
+
+
 Weights = Mapping[str, Any] | list[Any] | tuple[Any, ...]  # a state dict, or the arrays of a framework without names
 PARTS = ("params", "optimizer_params")  # fields of FLModel with tensors; also the names of the parts of a result
 
@@ -92,6 +100,16 @@ class FLModel(ReadMark):
         Raises TypeError if the value is not a number.
         """
         return values.examples(self.meta or {}, (MetaKey.NUM_EXAMPLES, MetaKey.NUM_STEPS_CURRENT_ROUND))
+
+
+def find_weight_source(model: FLModel) -> WeightSource:
+    """Return where `FLModel.num_examples` comes from."""
+    meta = model.meta or {}
+    if meta.get(MetaKey.NUM_EXAMPLES) is not None:
+        return WeightSource.EXAMPLES
+    if meta.get(MetaKey.NUM_STEPS_CURRENT_ROUND) is not None:
+        return WeightSource.STEPS
+    return WeightSource.DEFAULT
 
 
 def usable_weight(value: float) -> bool:

@@ -10,7 +10,7 @@ from typing import Any
 from ..api import limits
 from ..api.result import Absence
 from ..base.text.sanitize import one_line
-from . import MetaKey, ParamsType
+from . import MetaKey, ParamsType, WeightSource, values
 from .held import Held, read_held
 from .inputs import read_inputs
 from .score_counts import unpacked
@@ -27,11 +27,12 @@ class Header:
 
     base: digest of the model to which a DIFF refers. whole: size of all the script's params in their own
     dtypes, in bytes, which is what a transfer without selection would have cost; 0 if unknown; informative
-    only. left_out: number of metrics dropped. held: files that stay at sites. received: sender, bytes and whether
+    only. held: files that stay at sites. received: sender, bytes and whether
     the server relayed them, for the files that the site has got from others since its last result.
     description: of a site's module, or in a task of the job's model; see `description.Description.packed`.
     clipped: by the site's own account. scores: of a pooled evaluation; see `score_counts`.
     inputs: of the site's model; see `inputs.Inputs.to_dict`.
+    weight_source: a `WeightSource`; "" if the weight need not be comparable with those of other sites.
     """
 
     num_examples: float = 1.0
@@ -40,13 +41,13 @@ class Header:
     params_type: str = ParamsType.FULL
     base: str = ""
     whole: int = 0
-    left_out: int = 0
     held: Mapping[str, Held] = field(default_factory=dict)
     received: Sequence[tuple[str, int, bool]] = ()
     clipped: Sequence[Cutback] = ()
     description: str = ""
     scores: str = ""
     inputs: Mapping[str, Any] = field(default_factory=dict)
+    weight_source: str = ""
 
     def described(self, description: str) -> Header:
         """Return the header with a description, unless its meta leaves no room for it."""
@@ -55,7 +56,7 @@ class Header:
 
     def to_dict(self) -> dict[str, Any]:
         """Return its fields for JSON. Optional ones are left out unless they are used."""
-        optional = ("held", "received", "description", "clipped", "scores", "inputs")
+        optional = ("held", "received", "description", "clipped", "scores", "inputs", "weight_source")
         return {name: value for name, value in vars(self).items() if value or name not in optional}
 
     def to_json(self) -> str:
@@ -73,7 +74,7 @@ def read_header(text: str) -> Header | Absence:
         data = json.loads(text)
         if _depth(data) > limits.ANSWER_DEPTH.value:
             return Absence("Malformed", f"metrics and meta exceed {limits.ANSWER_DEPTH.value} levels of nesting")
-        metrics = _kept({k: _number(k, v) for k, v in data["metrics"].items()})
+        metrics = _read_metrics(data["metrics"])
         evaluated = read_evaluated(dict(data["meta"]), metrics)
         header = Header(
             num_examples=_number("num_examples", data["num_examples"]),
@@ -82,7 +83,6 @@ def read_header(text: str) -> Header | Absence:
             params_type=str(data["params_type"]),
             base=str(data["base"]),
             whole=_bytes(data.get("whole", 0)),
-            left_out=len(data["metrics"]) - len(metrics),
             held=read_held(data.get("held", {})),
             received=tuple(
                 (str(site), _bytes(size), bool(relayed)) for site, size, relayed in data.get("received", ())
@@ -91,6 +91,7 @@ def read_header(text: str) -> Header | Absence:
             clipped=tuple(_cutback(*each) for each in data.get("clipped", [])[: len(_CLIPPED_PARTS)]),
             scores=str(data.get("scores", "")),
             inputs=dict(data.get("inputs", {})),
+            weight_source=WeightSource(data["weight_source"]) if "weight_source" in data else "",
         )
         unpacked(header.scores)
         read_inputs(header.inputs)
@@ -105,7 +106,7 @@ def read_evaluated(meta: Mapping[str, Any], metrics: Collection[str]) -> dict[st
     """Return the number of rows behind each of these metrics, where the meta of a result states a valid one."""
     stated = meta.get(MetaKey.NUM_EVALUATED)
     if isinstance(stated, Mapping):
-        counts = {one_line(name, limits.NAME.value): count for name, count in stated.items()}
+        counts = {values.shorten_name(name): count for name, count in stated.items()}
     else:
         counts = dict.fromkeys(metrics, stated)
     return {name: float(counts[name]) for name in metrics if _is_count(counts.get(name))}
@@ -125,14 +126,10 @@ def _bytes(value: Any) -> int:
     return min(max(int(value), 0), 1 << 62)
 
 
-def _kept(metrics: Mapping[str, float]) -> dict[str, float]:
-    """Return the first metrics, up to the limit, with sanitized names. Of equal names, the first one is kept."""
-    kept: dict[str, float] = {}
-    for name, value in metrics.items():
-        if len(kept) == limits.ANSWER_METRICS.value:
-            break
-        kept.setdefault(one_line(name, limits.NAME.value), value)
-    return kept
+def _read_metrics(metrics: Mapping[str, Any]) -> dict[str, float]:
+    """Return the metrics under the names that the records use. Raises TypeError or ValueError."""
+    values.check_names(metrics)
+    return {values.shorten_name(name): _number(name, value) for name, value in metrics.items()}
 
 
 def _number(name: str, value: Any) -> float:

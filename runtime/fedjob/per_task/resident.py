@@ -81,6 +81,7 @@ class ResidentClient(Client):
         if not isinstance(header, Header):
             return self.skip(header.message)
         self._described.description = header.description
+        self._described.weight_source = header.weight_source
         self._rank.inputs = read_inputs(header.inputs)
         self.scores.packed = header.scores
         added = read_values(answer.paths[ADDED]) if ADDED in answer.paths else None
@@ -129,13 +130,19 @@ def _build_model(header: Header, answer: Answer) -> FLModel:
 
 
 class _ScriptsModule(ModuleWatch):
-    """Stands for the module in the script's process. description: of that module, from its latest answer."""
+    """Stands for the module in the script's process.
+
+    description: of that module, from its latest answer. weight_source: from that answer; see `Header`.
+    """
 
     description = ""
+    weight_source = ""
 
     @override
     def described(self, task: wire.Task, announce: wire.Announce, offered: Any = None) -> wire.Announce:
-        if self.description and isinstance(header := read_header(announce.header), Header):
+        if isinstance(header := read_header(announce.header), Header):
+            if header.weight_source:  # only the script's own client knows it
+                header = replace(header, weight_source=self.weight_source)
             announce.header = header.described(self.description).to_json()
         return announce
 

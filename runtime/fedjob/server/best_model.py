@@ -14,11 +14,11 @@ from functools import partial
 
 from ..api import Best
 from ..api.config import ServerConfig
-from ..api.v1alpha1.traits import Sends
 from ..base.files import atomic_write, make_folder, sync_file
 from ..base.text.formatting import plural
 from ..errors import JobFailed, StateError
 from ..telemetry.records import BEST_FILE, BestModel, RoundRecord, from_json, to_json
+from ..telemetry.warnings import SCORES_INCOMPLETE
 from ..tensors.tree import Tree
 from ..transport.objects.tensor_file import linked, open_tensor_file
 from ..workflows.ranking import Ranking, Score
@@ -28,7 +28,6 @@ from .rounds.coordinator import Coordinator
 from .rounds.record import score_of
 from .state.legacy import upgrade_best_record
 
-SITES_CHANGED = "ScoredSitesChanged"
 _RECORD = "best.json"
 _NO_SCORE = Score(math.nan)
 
@@ -84,7 +83,7 @@ class BestKeeper:
         # Only final evaluations have the metric, one in each attempt, and the history keeps only the last.
         has_changed = score.sites != self._score.sites if self._score.sites else len(score.sites) != self._best.sites
         if has_changed:
-            self._job.warn(SITES_CHANGED, "other sites have evaluated the final model, so it replaces the best one")
+            self._warn("other sites have evaluated the final model, so it replaces the best one")
         return has_changed
 
     def _keep(self, model: Tree, best: BestModel, score: Score) -> None:
@@ -101,16 +100,16 @@ class BestKeeper:
             self._warn(f"the best model by {best.metric} is chosen among those after round {self._since} and later")
             self._since = 0
 
-    def publish(self) -> BestModel | None:
-        """Write the best model under its public name and describe that file; None if no model was scored."""
+    def publish(self, *, was_scored: bool) -> BestModel | None:
+        """Write the best model under its public name and describe that file; None if there is none.
+
+        was_scored: whether any round had the metric. If not, the job has accepted that.
+        """
         if self._best is None:
-            why = f"no site scored a global model by the metric {self.rule.metric}"
-            remedy = (
-                "pass validation= to train_trees, and name one of the metrics of its objective"
-                if self._config.job.spec.workflow.traits.sites_send is Sends.HISTOGRAMS
-                else "send it with each result, in FLModel(metrics=…), from a site whose policy does not withhold metrics"
-            )
-            self._job.warn("NoBestModel", f"{why}; {remedy}")
+            if was_scored:
+                self._warn(
+                    f"there is no best model, as no global model with a value of {self.rule.metric} was available"
+                )
             return None
         try:
             master = self.open_model()
@@ -127,4 +126,4 @@ class BestKeeper:
         return open_tensor_file(self._folder / self._best.digest, self._best.digest)
 
     def _warn(self, message: str) -> None:
-        self._job.warn("BestModelIncomplete", message)
+        self._job.warn(SCORES_INCOMPLETE, message)

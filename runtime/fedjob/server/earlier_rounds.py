@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import logging
 import os
-from collections.abc import Callable
 from pathlib import Path
 
 from ..api.config import COMPLETED_ROUNDS_VARIABLE
@@ -11,11 +11,13 @@ from ..base.text.formatting import plural
 from ..errors import JobFailed
 from .state import attempts
 
+log = logging.getLogger("fedjob.server")
 
-def check(found: int | None, folder: Path, warn: Callable[[str, str], None]) -> None:
+
+def check(found: int | None, folder: Path) -> None:
     """Compare the rounds of the checkpoint (None: there is none) with those that the supervisor has seen complete.
 
-    Raises JobFailed if there is no checkpoint. An older one, as after a power cut or from a snapshot, is a warning.
+    Raises JobFailed if there is no checkpoint. An older one, as after a power cut or from a snapshot, only costs time.
     """
     told = os.environ.get(COMPLETED_ROUNDS_VARIABLE, "")
     if not told.isdecimal() or ((last := attempts.read(folder)) and last.began_again):
@@ -26,4 +28,4 @@ def check(found: int | None, folder: Path, warn: Callable[[str, str], None]) -> 
             "StateLost", f"the state of {rounds} is missing from {folder}: the volume was emptied or replaced"
         )
     if found < int(told):
-        warn("RoundsRepeated", f"the server's volume has only {found} of {rounds}; the others run again")
+        log.warning("the server's volume has only %d of %s; the others run again", found, rounds)

@@ -18,6 +18,7 @@ from ..model.score_counts import MASKED
 from ..model.task_kinds import FINE_TUNED
 from ..telemetry.events import ExternallyValidated
 from ..telemetry.records import ExternalScore, Participation, ScoredModel, from_json, to_json
+from ..telemetry.warnings import SCORES_INCOMPLETE
 from ..tensors.tree import Tree
 from ..workflows import pooled_evaluation
 from ..workflows.algorithm import State
@@ -117,5 +118,5 @@ def _compute_metrics(run: JobRun, result: Message) -> dict[str, float]:
         return dict(metrics)
     else:
         why = "the scored rows do not have both labels"
-    run.coordinator.warn(pooled_evaluation.NOT_POOLED, f"{result.sender} has no metrics from add_scores: {why}")
+    run.coordinator.warn(SCORES_INCOMPLETE, f"{result.sender} has no metrics from add_scores: {why}")
     return {}

@@ -179,4 +179,4 @@ def drain(job: Coordinator, *, complete: bool, awaits_scripts: bool = False) -> 
             bounds = (
                 f"the server waits {patience} s after the job's end or the last value, {DRAIN_SECONDS.value} s at most"
             )
-            job.warnings.set("ScriptOutlivedJob", f"{what}; {bounds}", site.name)
+            job.warnings.add("ValuesDropped", f"{what}; {bounds}", site.name)

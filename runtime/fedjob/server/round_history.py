@@ -6,17 +6,17 @@ import logging
 import time
 from dataclasses import dataclass, replace
 
+from ..api.limits import SUMMARY_VALUES
 from ..base.text.formatting import round_text
 from ..telemetry.events import RoundCompleted
 from ..telemetry.records import RoundKind, RoundRecord
+from ..telemetry.warnings import SCORES_INCOMPLETE
 from ..workflows.algorithm import State
 from ..workflows.scored_sites import SiteList
-from . import buffer_checks, held_models
-from .best_model import SITES_CHANGED
+from . import buffer_checks, held_models, metric_checks
 from .job_run import JobRun
 from .rounds.coordinator import Coordinator
 from .rounds.record import round_record
-from .stop_rule import check_stop_metric
 
 log = logging.getLogger("fedjob.server")
 
@@ -45,14 +45,15 @@ def append_history(run: JobRun, state: State, kind: RoundKind, start: RoundStart
     record = round_record(run.coordinator, state.round - 1, kind, phases, traffic, held_models.model_digest(state))
     run.coordinator.metric_weights.follow([record])
     record = _add_site_data(run, record)
+    record = _put_named_metrics_first(run, record)
     if not _can_time_sites(run):
         record = replace(record, sites={name: replace(part, activities={}) for name, part in record.sites.items()})
 
     buffer_checks.check_round(run.coordinator, run.spec, state.model, record)
+    metric_checks.check_round(run, record)
     _warn_if_scored_sites_changed(run, record)
     run.emit(RoundCompleted(record))
     if record.kind == "Train":
-        check_stop_metric(run, record)
         run.protections.check_participants()
     log.info(
         "%s complete: %d results, %d missing, %.2f s",
@@ -83,10 +84,19 @@ def _add_site_data(run: JobRun, record: RoundRecord) -> RoundRecord:
     return replace(record, data=named, job_sites_digest=SiteList.of(sites).digest)
 
 
+def _put_named_metrics_first(run: JobRun, record: RoundRecord) -> RoundRecord:
+    """Keep the metrics that the job names within the views that show only the first ones."""
+    if len(record.metrics) <= SUMMARY_VALUES.value:
+        return record
+    named = {ranking.metric for ranking in run.progress.rankings}
+    first = {name: value for name, value in record.metrics.items() if name in named}
+    return replace(record, metrics={**first, **record.metrics})
+
+
 def _warn_if_scored_sites_changed(run: JobRun, record: RoundRecord) -> None:
     """Warn if a round restarts the comparison of scores, unless that drops only the score of the initial model."""
     for ranking in run.progress.rankings:
         change = ranking.sites_in(record).change
         if change and record.round > 1:
             effect = f"earlier values of {ranking.metric} no longer count for the best model or early stopping"
-            run.coordinator.warn(SITES_CHANGED, f"{round_text(record.round)}: {change}; {effect}")
+            run.coordinator.warn(SCORES_INCOMPLETE, f"{round_text(record.round)}: {change}; {effect}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import cache, partial
 
+from ..api.defects import DefectsFound, explain
 from ..api.result import JobResult
 from ..base.files import reclaim
 from ..telemetry import participation
@@ -19,6 +20,7 @@ from . import (
     final_model,
     held_models,
     initial_model,
+    metric_checks,
     saved_states,
     volume_check,
 )
@@ -40,12 +42,16 @@ def drive(run: JobRun, sync: type[checkpoint.BackgroundSync] = checkpoint.Backgr
     coordinator.described.base = run.spec.model.base
     algorithm = algorithm_of(run.config)
     loop = _prepare_rounds(run, algorithm, sync)
-    loop.train()
+    try:
+        loop.train()
+    except DefectsFound as e:
+        raise explain(e.defects, run.spec.accept) from None
 
     loop.state = held_models.gather_model(coordinator, algorithm, loop.state, loop.plan.workflow)
     loop.saver.wait()
     _publish_final_model(run, loop.state)
     missing_scores = loop.evaluate()
+    metric_checks.check_end(run)
     _publish_best_model(run, loop.best)
     missing_external = external_validation.validate(run, loop.state, loop.best)
     coordinator.raise_site_defect()
@@ -82,7 +88,7 @@ def _resume(run: JobRun) -> State | None:
     checkpoint.tidy(run.config.state / CHECKPOINT)
     state = saved_states.resume(run)
     saved_round = state.round if state else None
-    earlier_rounds.check(saved_round, run.config.state, run.coordinator.warn)
+    earlier_rounds.check(saved_round, run.config.state)
     run.protections.resume_from(saved_round or 0)
     if state is None:
         return None
@@ -124,7 +130,10 @@ def _publish_final_model(run: JobRun, state: State) -> None:
 
 def _publish_best_model(run: JobRun, keeper: BestKeeper | None) -> None:
     model_files.remove(run.config.run / BEST_FILE)  # of an earlier attempt
-    if keeper and (best := keeper.publish()):
+    if keeper is None:
+        return
+    was_scored = run.progress.ranking(keeper.rule).best is not None
+    if best := keeper.publish(was_scored=was_scored):
         run.emit(BestPublished(best))
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from itertools import islice
 
 from ..api import Best, StopWhen
 from ..api.endings import AFTER_LAST_ROUND
-from ..api.limits import STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
+from ..api.limits import MATRIX_METRICS, STATUS_CELLS, STATUS_METRICS, STATUS_SITE_METRICS
 from ..base.failure import Values
 from ..base.text.absences import root_cause
 from ..model.task_kinds import EVALUATE, SUBMIT
@@ -28,6 +29,7 @@ from ..telemetry.events import (
 )
 from ..telemetry.records import (
     BestModel,
+    Cell,
     Evaluation,
     ExternalScore,
     FinalModel,
@@ -92,7 +94,7 @@ class JobProgress:
             case RoundCompleted(record):
                 self._complete(record)
                 if record.kind == "Evaluate":
-                    shown = last_rows(record.details.matrix, STATUS_CELLS.value)
+                    shown = tuple(map(_shorten_cell, last_rows(record.details.matrix, STATUS_CELLS.value)))
                     left_out = len(record.details.matrix) - len(shown)
                     self.evaluation = Evaluation(True, len(record.contributors), record.seconds, shown, left_out)
             case ModelPublished(model):
@@ -223,6 +225,10 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
         privacy=_privacy(progress, warnings, warnings_left_out),
         privacy_changes=progress.privacy_changes,
     )
+
+
+def _shorten_cell(cell: Cell) -> Cell:
+    return replace(cell, metrics=dict(islice(cell.metrics.items(), MATRIX_METRICS.value)))
 
 
 def _privacy(progress: JobProgress, warnings: Sequence[JobWarning], left_out: int) -> PrivacyStatus | None:

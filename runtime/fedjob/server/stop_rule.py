@@ -1,13 +1,11 @@
-"""Early stopping in the server's loop: how many rounds remain, and the condition about a rule that cannot work."""
+"""Early stopping in the server's loop: how many rounds remain."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 from ..api import Workflow
-from ..telemetry.conditions import STOP_METRIC
-from ..telemetry.records import Condition, RoundRecord
-from ..workflows.early_stopping import reached, unsent
+from ..workflows.early_stopping import reached
 from ..workflows.scored_sites import SiteList
 from .job_run import JobRun
 
@@ -39,12 +37,3 @@ def plan_rounds(workflow: Workflow, run: JobRun) -> Plan:
     if reason and trained < workflow.rounds:
         return Plan(workflow.model_copy(update={"rounds": trained}), reason)
     return Plan(workflow, reason)
-
-
-def check_stop_metric(run: JobRun, record: RoundRecord) -> None:
-    """Set a condition while no site sends the metric of `stopWhen`: a typo there would cost every further round."""
-    workflow = run.spec.workflow
-    if why := unsent(workflow.stop_when, list(record.metrics), workflow.rounds):
-        run.coordinator.conditions.set(Condition(STOP_METRIC, "NotSent", why))
-    else:
-        run.coordinator.conditions.clear(STOP_METRIC)

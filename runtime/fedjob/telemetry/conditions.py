@@ -11,7 +11,6 @@ from .records import Condition
 log = logging.getLogger(__name__)
 DISK_FULL = "DiskFull"
 CERTIFICATE_EXPIRED = "CertificateExpired"
-STOP_METRIC = "StopMetricMissing"
 
 
 class Conditions:

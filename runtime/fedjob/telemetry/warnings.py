@@ -15,6 +15,8 @@ TOO_MANY = "TooManyWarnings", "further warnings are in the log only"
 MESSAGE_REJECTED = "MessageRejected"
 TRAINED_AGAIN = "TrainedAgain"  # under differential privacy: the site has spent more than its rounds show
 MODEL_NOT_LOADED = "ModelNotLoaded"  # a site's results do not come from the global model
+SCORES_INCOMPLETE = "ScoresIncomplete"
+VALUES_DROPPED = "ValuesDropped"
 REJECTION_CAUSES = frozenset({"Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey"})
 """Why a site rejects a message of another site. It warns with the cause, which survives if its words are withheld."""
 Text = tuple[str, str]  # reason, message

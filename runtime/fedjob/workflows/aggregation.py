@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from ..api.defects import DefectsFound
 from ..tensors import scratch
 from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS
@@ -23,6 +24,7 @@ from ..tensors.int8 import unpacked
 from ..tensors.safetensors import Layout, TensorSpec, difference_between
 from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree
 from .block_mean import Mean, Step
+from .example_counts import find_fallbacks
 
 if TYPE_CHECKING:
     from .peers import Message
@@ -59,9 +61,21 @@ def uniform(_: Message) -> float:
 WEIGHTINGS: Mapping[str, Callable[[Message], float]] = {"Examples": examples, "Uniform": uniform}
 
 
+def weigh(answers: Iterable[Message], by: Callable[[Message], float]) -> dict[str, float]:
+    """Return w_k by site. Raises JobFailed if that would mix stated numbers of examples with fallbacks."""
+    updates = list(answers)
+    _require_comparable(updates, by)
+    return {update.sender: by(update) for update in updates}
+
+
+def _require_comparable(updates: Sequence[Message], by: Callable[[Message], float]) -> None:
+    if by is examples and (defects := find_fallbacks(updates)):
+        raise DefectsFound(defects)
+
+
 def shares(answers: Iterable[Message], by: Callable[[Message], float] = examples) -> dict[str, float]:
     """Return p_k = w_k / Σw by site, in name order. answers: at least one, and at most one of each site."""
-    weights = dict(sorted((a.sender, by(a)) for a in answers))
+    weights = dict(sorted(weigh(answers, by).items()))
     return dict(zip(weights, normalized(list(weights.values())), strict=True))
 
 
@@ -87,6 +101,7 @@ def mean(answers: Iterable[Message], part: str, *, by: Callable[[Message], float
         raise ValueError("mean of no results")
     if isinstance(summed := ordered[0].parts[part], Summed):
         return summed.mean
+    _require_comparable(ordered, by)
     return weighted_mean([a.parts[part] for a in ordered], normalized([by(a) for a in ordered]))
 
 

@@ -11,12 +11,13 @@ from dataclasses import replace
 from itertools import islice
 
 from ..api import FedAvg
-from ..api.limits import MATRIX_METRICS
+from ..api.limits import MATRIX_VALUES
 from ..api.v1alpha1.job import SERVER_NAME
 from ..api.v1alpha1.workflows.cross_site import CrossSiteEvaluation
 from ..base.text.sanitize import one_line
 from ..model.task_kinds import EVALUATE, SUBMIT, TRAIN, table
 from ..telemetry.records import Cell, Details
+from ..telemetry.warnings import VALUES_DROPPED
 from . import fedavg
 from .peers import Evaluate, Message, ServerPeers
 
@@ -64,7 +65,11 @@ def matrix(
 def score_row(peers: ServerPeers, owner: str, task: Message) -> list[Cell]:
     """Return the scores of one model at every site. owner: of the model. task: that scores it."""
     scores = peers.ask_all(peers.clients, task, quorum=0).all()
-    cells = [Cell(owner, each.sender, dict(islice(each.metrics.items(), MATRIX_METRICS.value))) for each in scores]
+    sites = len(peers.clients)
+    most = MATRIX_VALUES.value // (sites * (sites + 1))
+    if any(len(each.metrics) > most for each in scores):
+        peers.warn(VALUES_DROPPED, f"a matrix of {sites} sites keeps only the first {most} metrics of each evaluation")
+    cells = [Cell(owner, each.sender, dict(islice(each.metrics.items(), most))) for each in scores]
     cells = [cell if cell.metrics else replace(cell, reason="NoMetrics") for cell in cells]
     cells += [Cell(owner, each.site, {}, each.reason, one_line(each.message, _WHY_BYTES)) for each in peers.missing()]
     return sorted(cells, key=lambda cell: cell.site)

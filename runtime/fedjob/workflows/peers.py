@@ -37,6 +37,7 @@ class Message:
     rounded to the wire dtype if the weights came back whole.
     encodings: of a task of the server: the parts of its results that are no weights.
     scores: of a result at the server: what `pooled_evaluation.pooled` adds up.
+    weight_source: of an update: what `num_examples` counts, as Examples, Steps or Default; "" if that is unknown.
     """
 
     kind: str
@@ -50,6 +51,7 @@ class Message:
     base: Tree | None = None
     encodings: Mapping[str, Encoding] = field(default_factory=dict)
     scores: str = ""
+    weight_source: str = ""
 
 
 def Offer() -> Message:  # noqa: N802 - a constructor of tasks

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 from ..model.score_counts import unpacked
 from ..telemetry import scores
 from ..telemetry.records import Details
+from ..telemetry.warnings import SCORES_INCOMPLETE
 from .peers import Message, ServerPeers
 
 __all__ = ["pooled"]  # for Custom workflows
 
-NOT_POOLED = "NotPooled"
 Pool = Callable[[ServerPeers, Sequence[Message]], Details | str]
 """Returns the metrics of a round's scores, or why there are none."""
 
@@ -38,7 +38,7 @@ def of_round(peers: ServerPeers, results: Sequence[Message], pool: Pool | None =
     if isinstance(details, Details) and details.curves:
         return details
     why = details if isinstance(details, str) else "the scored rows do not have both labels"
-    peers.warn(NOT_POOLED, f"a round has no pooled metrics: {why}")
+    peers.warn(SCORES_INCOMPLETE, f"a round has no pooled metrics: {why}")
     return Details()
 
 

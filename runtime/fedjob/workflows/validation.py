@@ -27,17 +27,6 @@ from .encodings import Encoding
 SLACK_BYTES = 1 << 20  # by which the header of a result may be longer
 
 
-def notice(header: Header) -> str:
-    """Return the message for an accepted result: "", or what was left out of it."""
-    if not header.left_out:
-        return ""
-    most, bytes_ = limits.ANSWER_METRICS.value, limits.NAME.value
-    return (
-        f"{header.left_out} of {header.left_out + len(header.metrics)} metrics are left out; expected at most {most}, "
-        f"with names that differ in their first {bytes_} bytes"
-    )
-
-
 def check_header(header: Header, expected_type: str, base: str, max_examples: int | None) -> Absence | None:
     """Check the header of a result, before its tensors travel.
 

@@ -114,7 +114,7 @@ def test_no_beginning_of_a_file_counts(folder, name):
     [
         (os.mkfifo, "not a regular file"),
         (lambda path: path.symlink_to("task.json"), "a symbolic link"),
-        (lambda path: path.write_text(" " * 70000), "70000 bytes, expected at most 65536"),
+        (lambda path: path.write_text(" " * 200000), "200000 bytes, expected at most 196608"),
         (lambda path: path.write_text('{"id": 1, "id": 2}'), "the field 'id' occurs twice"),
     ],
 )

@@ -418,7 +418,7 @@ def test_the_job_is_warned_that_its_means_lack_a_site(job):
     sites = {name: lambda got, loss=loss: echo(got, metrics={"loss": loss}) for name, loss in (("a", 9), ("b", 1))}
     result = testing.run(workflow("FedAvg", 2), START, sites)
     assert result.history[0].metrics == {"loss": 1}
-    assert [each.sites for each in result.warnings if each.reason == "MetricsWithheld"] == [("a",)]
+    assert [each.sites for each in result.warnings if each.reason == "ScoresIncomplete"] == [("a",)]
 
 
 def test_a_site_that_withholds_metrics_sends_no_statistics(job):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,8 +19,6 @@ from fedjob.model import holds_tensors
 from fedjob.results.report.page import render
 from fedjob.results.report.summary import Outcome, _site_outcome
 from fedjob.server.model_from_code import evaluate
-from fedjob.server.stop_rule import check_stop_metric
-from fedjob.telemetry.conditions import STOP_METRIC, Conditions
 from fedjob.telemetry.records import JobRef, RoundRecord, SiteRound, SiteStatus, Status
 
 
@@ -39,21 +36,6 @@ def test_a_model_with_a_tensor_of_no_elements_is_a_model() -> None:
 def test_an_initial_object_without_tensors_is_refused() -> None:
     with pytest.raises(ConfigError, match="without tensors"):
         evaluate("collections:Counter")
-
-
-def test_a_stop_metric_that_nobody_sends_is_a_condition_until_it_comes() -> None:
-    text = """{"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": {
-      "workflow": {"rounds": 4, "stopWhen": {"metric": "acuracy", "goal": "Maximize", "value": 0.1}},
-      "trainer": {"command": ["python", "t.py"]}, "sites": [{"name": "a"}]}}"""
-    session = SimpleNamespace(conditions=Conditions())
-    run: Any = SimpleNamespace(spec=loads(text, "j.json").spec, coordinator=session)
-    for number in (0, 1):
-        check_stop_metric(run, RoundRecord(number, metrics={"accuracy": 1.0}))
-    (found,) = session.conditions.now()
-    assert found.type == STOP_METRIC
-    assert "did you mean accuracy?" in found.message
-    check_stop_metric(run, RoundRecord(2, metrics={"acuracy": 1.0}))
-    assert session.conditions.now() == ()
 
 
 def test_a_timeout_in_a_collective_of_torch_is_known() -> None:

@@ -173,7 +173,7 @@ def test_a_task_can_be_given_up_once(job: Job) -> None:
 
 def test_metadata_that_would_grow_on_its_way_is_refused(job: Job) -> None:
     """The sender of the task could not read the result."""
-    header = json.dumps({**json.loads(Header().to_json()), "meta": {"x": "\x01" * 30_000}}, ensure_ascii=False)
+    header = json.dumps({**json.loads(Header().to_json()), "meta": {"x": "\x01" * 90_000}}, ensure_ascii=False)
     assert job.sites.deliver("a", note(header=header)).reason == "Malformed"
 
 

@@ -7,12 +7,10 @@ import json
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fedjob.api import StopWhen
 from fedjob.api.limits import HUB_METRICS, HUB_REPORT, STATUS_SITE_METRICS
 from fedjob.server.hub_reporter import body
 from fedjob.server.status import _few
 from fedjob.telemetry.records import Condition, JobRef, PrivacyStatus, SiteEpsilon, SiteStatus, Status, from_json
-from fedjob.workflows.early_stopping import unsent
 from fedjob_operator.hub_api import progress
 
 LONG = st.text(st.sampled_from("a💩\x1b\u202e日\udce9"), min_size=1, max_size=50).map(lambda text: text * 60)
@@ -48,13 +46,3 @@ def test_of_a_sites_scores_people_see_first_what_all_share() -> None:
     shown = _few(own, {"accuracy": 0.5, "loss": 1.0})
     assert next(iter(shown)) == "accuracy"
     assert len(shown) == STATUS_SITE_METRICS.value
-
-
-def test_a_stop_metric_that_nobody_sends_is_named_with_what_was_sent() -> None:
-    rule = StopWhen(metric="acuracy", value=0.9)
-    assert unsent(rule, ["accuracy", "loss"], 4) == (
-        "no site sent the metric acuracy that spec.workflow.stopWhen.metric names (did you mean accuracy?); sites sent accuracy, "
-        "loss; without it, all 4 rounds run"
-    )
-    assert "sites sent none" in unsent(rule, [], 4)
-    assert unsent(rule, ["acuracy"], 4) == unsent(None, [], 4) == ""

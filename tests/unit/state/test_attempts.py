@@ -31,10 +31,10 @@ def test_statistics_of_other_sites_start_again_and_are_no_lost_state(tmp_path: P
     (saved := tmp_path / "checkpoint" / "checkpoint.json").parent.mkdir()
     saved.touch()
     with pytest.raises(JobFailed, match="the volume was emptied"):
-        earlier_rounds.check(None, tmp_path, pytest.fail)
+        earlier_rounds.check(None, tmp_path)
     begin(tmp_path, 2, "ac", workflow=workflow)
     assert not saved.exists()
-    earlier_rounds.check(None, tmp_path, pytest.fail)
+    earlier_rounds.check(None, tmp_path)
 
 
 def test_a_round_whose_secure_sum_is_being_opened_keeps_its_sites_and_results(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 import fedjob
 from fedjob import testing
-from fedjob.api import Cyclic, FedAvg, FedBuff, FedOpt, Median, PeerCyclic, StopWhen, Swarm
+from fedjob.api import Cyclic, FedAvg, FedBuff, Median, PeerCyclic, StopWhen, Swarm
 from fedjob.errors import StateError
 from fedjob.jobfile import JobFileError, validate
 from fedjob.results.export.source import read_lineage
@@ -63,11 +63,6 @@ def test_the_final_evaluation_scores_the_last_model():
     assert testing.run(FedAvg(rounds=2, stop_when=PATIENT, options={"evaluate": True}), START, BOTH).best["w"][0] == 2
 
 
-def test_a_metric_that_no_site_sends_is_reported():
-    result = testing.run(FedOpt(rounds=1, stop_when=StopWhen(metric="auc", value=1)), START, BOTH)
-    assert (result.best, [each.reason for each in result.warnings]) == (None, ["NoBestModel"])
-
-
 def job(rounds, **model):
     spec = {"workflow": {"rounds": rounds}, "trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}]}
     head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "best"}}
@@ -117,7 +112,7 @@ def towards(optimum, *, present=range(100), floor=0.0):
 
 
 def changes(result):
-    return [each.message.partition(";")[0] for each in result.warnings if each.reason == "ScoredSitesChanged"]
+    return [each.message.partition(";")[0] for each in result.warnings if each.reason == "ScoresIncomplete"]
 
 
 def test_a_site_that_joins_restarts_the_best_score_and_the_patience_despite_a_killed_server(crash_points):

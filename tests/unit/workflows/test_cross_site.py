@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -122,9 +123,12 @@ def test_an_invalid_model_reaches_no_site_and_does_not_fail_the_job(w: Any, why:
     assert (own.reason, own.message.partition(":")[0], overall.reason) == ("NoModel", why, "Declined")
 
 
-def test_a_cell_keeps_the_first_eight_metrics() -> None:
+def test_a_matrix_beyond_its_limit_keeps_the_first_metrics_and_warns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fedjob.workflows.cross_site.MATRIX_VALUES", SimpleNamespace(value=16))
     clients = {"a": site(2.0, score=lambda _: FLModel(metrics=dict.fromkeys("abcdefghi", 1.0)))}
-    assert "".join(testing.run(ALONE, START, clients).history[-1].details.matrix[0].metrics) == "abcdefgh"
+    result = testing.run(ALONE, START, clients)
+    assert "".join(result.history[-1].details.matrix[0].metrics) == "abcdefgh"
+    assert "ValuesDropped" in [each.reason for each in result.warnings]
 
 
 def test_law_a_server_killed_before_any_step_gives_the_same_matrix_and_repeats_no_task(crash_points) -> None:

@@ -97,7 +97,7 @@ def test_the_server_cannot_read_a_relayed_model(kind, uploads):
 @pytest.mark.parametrize("peers", ["Relay", "Direct"])
 def test_a_server_that_strips_keys_gets_no_plaintext(peers, uploads, monkeypatch, caplog):
     def marked(model):
-        return FLModel(params={**model.params, "w": SECRET[:5]})
+        return FLModel(params={**model.params, "w": SECRET[:5]}, meta={"num_examples": 10})
 
     withhold_cards(monkeypatch, "a")
     with pytest.raises(JobFailed, match="QuorumNotMet"):

@@ -111,7 +111,7 @@ def test_added_scores_give_its_own_auc_unless_they_must_be_masked(privacy: Priva
 
     result = run(FedAvg(rounds=1), evaluator=add_scores, privacy=privacy)
     assert result.external[0].metrics.get("auc") == auc
-    assert [warning.reason for warning in result.warnings] == ([] if auc else ["NotPooled"])
+    assert [warning.reason for warning in result.warnings] == ([] if auc else ["ScoresIncomplete"])
 
 
 @pytest.mark.parametrize(

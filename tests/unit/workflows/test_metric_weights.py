@@ -51,7 +51,7 @@ def scores(result):
 def test_every_round_has_the_same_weights(large, small, expected, warns):
     result = run(large, small)
     assert scores(result) == [expected] * 3
-    assert [each.reason for each in result.warnings] == ["EvaluatedRowsMissing"] * warns
+    assert [each.reason for each in result.warnings] == ["ScoresIncomplete"] * warns
 
 
 def test_a_metric_of_the_final_evaluation_alone_is_weighted_by_its_examples():
@@ -92,4 +92,4 @@ def test_the_number_of_rows_stays_at_the_site_under_differential_privacy():
 def test_a_site_that_was_never_sampled_needs_a_count_in_the_evaluation(at_end, warns):
     sites = {"large": site(900, 0.9, at_end, at_end), "small": site(100, 0.5, at_end, at_end)}
     result = testing.run(FedAvg(rounds=1, clients_per_round=1, options={"evaluate": True}), START, sites)
-    assert [each.reason for each in result.warnings] == ["EvaluatedRowsMissing"] * warns
+    assert [each.reason for each in result.warnings] == ["ScoresIncomplete"] * warns

@@ -238,9 +238,9 @@ def test_a_kill_of_the_server_or_a_site_changes_no_figure(privacy, steps):
 
 
 def test_scores_that_do_not_fit_leave_the_update_alone():
-    result = run(main=partial(script, meta={"text": "x" * 62_000}))
+    result = run(main=partial(script, meta={"text": "x" * 193_000}))
     assert result.history[0].contributors == tuple("abcd")
-    assert "ScoresLeftOut: metrics, meta and scores exceed" in warned(result)
+    assert "ScoresIncomplete: metrics, meta and scores exceed" in warned(result)
 
 
 def added(*calls, rank=0):
@@ -285,6 +285,6 @@ def test_unusable_rows_are_an_error(labels, probabilities, message):
 
 def test_scores_of_batches_epochs_or_other_ranks_do_not_pass_unnoticed():
     assert added(CLEAN, CLEAN) == added(CLEAN)
-    assert added(CLEAN, rank=1)[1] == ["ScoresLeftOut"]
+    assert added(CLEAN, rank=1)[1] == ["ScoresIncomplete"]
     with pytest.raises(LocalProtocolError, match="call it once"):
         added(CLEAN, ([1], [0.9]))

@@ -136,7 +136,7 @@ def test_the_leader_refuses_what_a_server_would(w: Any, reason: str) -> None:
 
     def wrong(model: FLModel) -> FLModel:
         kept.append(model.keep)
-        return FLModel(params={**START, "w": w}, keep={"x": np.ones(1)})
+        return FLModel(params={**START, "w": w}, meta={"num_examples": 20}, keep={"x": np.ones(1)})
 
     clients = {**THREE, "b": wrong}
     result = testing.run(swarm(2), START, clients)

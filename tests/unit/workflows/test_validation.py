@@ -32,7 +32,6 @@ from fedjob.workflows.validation import (
     check_parts,
     check_range,
     largest_parts,
-    notice,
 )
 from harness.sampling import count_examples
 
@@ -108,40 +107,24 @@ def test_a_good_header_is_accepted(header: Header, expected_type: str) -> None:
     )
 )
 def test_a_header_comes_out_as_it_was_sent(header: Header) -> None:
-    named: dict[str, float] = {}
-    for name, value in header.metrics.items():
-        named.setdefault(one_line(name), value)
-    left = len(header.metrics) - len(named)
-    assert read_header(header.to_json()) == replace(header, metrics=named, left_out=left)
+    named = {one_line(name): value for name, value in header.metrics.items()}
+    found = read_header(header.to_json())
+    if len(named) == len(header.metrics):
+        assert found == replace(header, metrics=named)
+    else:
+        assert found.reason == "Malformed"
 
 
-NAMES = st.one_of(
-    st.text(max_size=3), st.integers(0, 300).map("m{}".format), st.text(max_size=3).map(lambda t: "x" * 200 + t)
-)
-
-
-@settings(max_examples=count_examples(50))
-@given(st.dictionaries(NAMES, st.floats(allow_nan=False), max_size=200))
-def test_the_first_metrics_are_kept_whatever_their_names_and_the_others_counted(metrics: dict[str, float]) -> None:
-    header = read_header(Header(metrics=metrics).to_json())
-    assert isinstance(header, Header)
-    assert len(header.metrics) <= limits.ANSWER_METRICS.value
-    assert len(header.metrics) + header.left_out == len(metrics)
+def test_long_names_that_differ_only_at_their_end_stay_distinct() -> None:
+    header = read_header(Header(metrics={"ü" * 200 + end: float(end) for end in "12"}).to_json())
+    assert list(header.metrics.values()) == [1, 2]
     assert all(len(name.encode()) <= limits.NAME.value for name in header.metrics)
-    shown = {one_line(name, limits.NAME.value) for name in metrics}
-    assert len(header.metrics) == min(len(shown), limits.ANSWER_METRICS.value)
-    for name, value in header.metrics.items():
-        assert value == next(v for k, v in metrics.items() if one_line(k, limits.NAME.value) == name)
-    assert bool(notice(header)) == bool(header.left_out)
+    assert read_header(header.to_json()) == header
 
 
-def test_what_is_left_out_is_said() -> None:
-    header = read_header(Header(metrics={f"m{i}": float(i) for i in range(1000)}).to_json())
-    assert isinstance(header, Header)
-    assert list(header.metrics) == [f"m{i}" for i in range(64)]
-    assert notice(header) == (
-        "936 of 1000 metrics are left out; expected at most 64, with names that differ in their first 128 bytes"
-    )
+def test_a_header_with_too_many_metrics_is_rejected() -> None:
+    metrics = {f"m{number}": 0.0 for number in range(limits.ANSWER_METRICS.value + 1)}
+    assert read_header(Header(metrics=metrics).to_json()).reason == "Malformed"
 
 
 GOOD = json.loads(Header().to_json())
@@ -166,7 +149,7 @@ GOOD = json.loads(Header().to_json())
         pytest.param(json.dumps({**GOOD, "metrics": {"accuracy": True}}), id="a truth value as a metric"),
         pytest.param(json.dumps({**GOOD, "num_examples": "5"}), id="text as number of examples"),
         pytest.param(
-            json.dumps({**GOOD, "meta": {"x": "é" * 40_000}}, ensure_ascii=False), id="more bytes than characters"
+            json.dumps({**GOOD, "meta": {"x": "é" * 120_000}}, ensure_ascii=False), id="more bytes than characters"
         ),
         pytest.param(json.dumps({**GOOD, "meta": 3}), id="a number as meta"),
         pytest.param(json.dumps({**GOOD, "meta": "text"}), id="text as meta"),
@@ -206,9 +189,9 @@ def test_a_header_may_be_nested_so_deep_and_no_deeper(outermost: int) -> None:
 
 def test_a_header_may_have_so_many_bytes_and_no_more() -> None:
     text = Header().to_json()
-    assert isinstance(read_header(text + " " * ((64 << 10) - len(text))), Header)
-    refusal = Absence("Malformed", "metrics and meta have 65537 bytes; expected at most 65536")
-    assert read_header(text + " " * ((64 << 10) + 1 - len(text))) == refusal
+    assert isinstance(read_header(text + " " * ((192 << 10) - len(text))), Header)
+    refusal = Absence("Malformed", "metrics and meta have 196609 bytes; expected at most 196608")
+    assert read_header(text + " " * ((192 << 10) + 1 - len(text))) == refusal
 
 
 @pytest.mark.parametrize(

@@ -15,11 +15,19 @@ MATRIX_SITES: Final = Limit(
 )
 MATRIX_METRICS: Final = Limit(
     _PEOPLE,
-    "Metrics in a cell of a cross-site evaluation",
+    "Metrics of a cross-site evaluation in status.json and the report",
     8,
     "names",
-    "The whole matrix is one line of history.jsonl",
-    "The first ones that the script sends are kept",
+    "Each is a table with a cell for every pair of sites",
+    "history.jsonl has all",
+)
+MATRIX_VALUES: Final = Limit(
+    _PEOPLE,
+    "Values in all cells of a cross-site evaluation",
+    1 << 18,
+    "values",
+    "The whole matrix is one line of history.jsonl; enough for 520 metrics of 21 sites",
+    "Each cell keeps the first metrics that the script sends, and the job warns with `ValuesDropped`",
 )
 STATUS_CELLS: Final = Limit(
     _PEOPLE,

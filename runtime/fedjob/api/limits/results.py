@@ -16,7 +16,7 @@ SCORE_BINS: Final = Limit(
 ANSWER_TEXT: Final = Limit(
     _ANSWER,
     "Metrics and meta of a result, as JSON",
-    64 << 10,
+    192 << 10,
     "bytes",
     "They are stored in the journal, the history and the report",
     "The result is refused as Malformed",
@@ -32,10 +32,10 @@ ANSWER_DEPTH: Final = Limit(
 ANSWER_METRICS: Final = Limit(
     _ANSWER,
     "Metrics of a result",
-    64,
+    2048,
     "names",
-    "Each is a value per site and round in the history, the status and the report",
-    "The first ones are kept; the site and the server's log get the number of dropped ones",
+    "Each is a value per site and round in the history; enough for 19 metrics of each of 104 structures",
+    "`send` raises ValueError",
 )
 ANSWER_PARTS: Final = Limit(
     _ANSWER,

@@ -48,9 +48,9 @@ WARNING_TEXT: Final = Limit(
 LOGGED_KEYS: Final = Limit(
     _SITE,
     "Keys under which a site logs scalars, per job",
-    256,
+    2048,
     "keys",
-    "Each key is a curve in the report",
+    "Each key is a curve in a tracker",
     "Values under further keys are dropped, and counted in the warning `ValuesDropped`",
 )
 SITE_LINES: Final = Limit(
@@ -67,7 +67,7 @@ FLUSH_SECONDS: Final = Limit(
     10,
     "seconds",
     "Values logged after the loop still arrive, but a script that does other work cannot delay the job",
-    "The server ends with the warning `ScriptOutlivedJob`; the site's log counts the values that were not sent",
+    "The server ends with the warning `ValuesDropped`; the site's log counts the values that were not sent",
 )
 DRAIN_SECONDS: Final = Limit(
     _SITE,
@@ -75,7 +75,7 @@ DRAIN_SECONDS: Final = Limit(
     120,
     "seconds",
     "Enough for a full backlog on a busy machine, but a script that never stops logging cannot hold the job",
-    "The server ends with the warning `ScriptOutlivedJob`; the site's log counts the values that were not sent",
+    "The server ends with the warning `ValuesDropped`; the site's log counts the values that were not sent",
 )
 OPEN_FETCHES: Final = Limit(
     _SITE,

@@ -37,6 +37,15 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "No update of any site has changed the model.",
         "Send the model that the script trains, check its optimizer and learning rate, and start a new job.",
     ),
+    # Weights and metrics
+    "ExamplesNotStated": DefectKind(
+        "A mean weights some sites by their examples or steps, and others by a fallback.",
+        'Send meta={"num_examples": …} from every site, or set spec.workflow.options.weighting to Uniform.',
+    ),
+    "MetricNotReported": DefectKind(
+        "No site reports the metric that spec.workflow.stopWhen or spec.model.best names.",
+        "Correct the name, or report the metric from a site whose policy lets metrics leave.",
+    ),
     # Model exchange
     "TensorsNotExchanged": DefectKind(
         "Training changes tensors that are not part of the global model.",

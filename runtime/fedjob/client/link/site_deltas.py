@@ -82,7 +82,7 @@ class SiteDeltas:
 
         download.acknowledge(keeps_base=has_room and is_needed and self._codes(link, part.size, upload=False))
         if is_needed and not has_room:
-            self.warn("NoRoomForDeltas", delta_base.explain_lack_of_room(config, part.size))
+            self.warn("VolumeTooSmall", delta_base.explain_lack_of_room(config, part.size))
 
     def begin_upload(self, announce: wire.Announce, parts: Sequence[Encoder], link: Link) -> UploadDeltas | None:
         """Return the coding for a result; None if it is to be sent plain."""

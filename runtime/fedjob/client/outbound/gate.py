@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 _MODELS = (Purpose.UPDATE, Purpose.LOCAL_MODEL)
 _WITH_METRICS = (*_MODELS, Purpose.EVALUATION)
 _METRICS_WITHHELD = wire.SiteWarning(
-    reason="MetricsWithheld",
+    reason="ScoresIncomplete",
     message="the site's policy withholds its metrics (limits.exchange.metrics); the job's mean metrics and its choice of "
     "the best model rest on the other sites alone",
 )

@@ -30,13 +30,13 @@ NOT_ANSWERED = (
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 WARNINGS = REJECTION_CAUSES | frozenset({
-    "GpuUnusable", "MetricLeftOut",
-    "MetricReplaced", "MetricsWithheld",
+    "GpuUnusable", "ValuesDropped",
+    "ScoresIncomplete",
     "OptimizerReset", "StateNotRestored",
-    "TooManyWarnings", "TrainedAgain", "UnknownBuffers", "ScoresLeftOut",
+    "TooManyWarnings", "TrainedAgain", "UnknownBuffers",
     "TaskNotAnswered",
     "ReferenceUnchecked",
-    "NoRoomForDeltas",
+    "VolumeTooSmall",
 })  # fmt: skip
 """Reasons of the warnings that fedjob itself gives at a site."""
 _FIXED_WARNINGS = {
@@ -106,7 +106,7 @@ def without_metrics(header: str, kind: TaskKind, parts: Collection[str]) -> str:
     fields = json.loads(header)
     fields.pop("clipped", None)
     fields.pop("scores", None)
-    fields |= {"metrics": {}, "left_out": 0, "meta": _needed(fields["meta"], kind, parts)}
+    fields |= {"metrics": {}, "meta": _needed(fields["meta"], kind, parts)}
     return json.dumps(fields, ensure_ascii=False)
 
 

@@ -398,7 +398,8 @@ def _message(key: wire.Key, sender: str, header: str, parts: Mapping[str, Tree],
         raise CodecError(f"{key.kind} from {sender}: {told}")
     if told.params_type == ParamsType.DIFF and "params" in trees:
         trees["params"] = stepped(sent["params"], trees["params"])
-    return Message(key.kind, key.round, trees, sender, told.num_examples, told.metrics, told.meta, told.held)
+    message = Message(key.kind, key.round, trees, sender, told.num_examples, told.metrics, told.meta, told.held)
+    return replace(message, weight_source=told.weight_source)
 
 
 def _listed(parts: Mapping[str, Encoder]) -> list[wire.Part]:

@@ -181,7 +181,7 @@ def _means_text(outcome: Outcome) -> str:
     weighting = ", weighted by number of examples" if is_weighted else ""
     # Only the rounds tell: an evaluation's number of examples stands in for its rows.
     counts = [part.evaluated for record in outcome.rounds for part in record.sites.values() if part.metrics]
-    if outcome.has_warning("EvaluatedRowsMissing"):
+    if outcome.has_warning("ScoresIncomplete") or outcome.has_warning("EvaluatedRowsMissing"):  # its name until 0.5
         weighting = ""
     elif counts and all(counts):
         weighting = ", weighted by evaluated rows"

@@ -175,7 +175,7 @@ class Spool:
 
 def _bare(announce: wire.Announce) -> wire.Announce:
     """Return what the server needs of an announcement, in bounded size. A header that is cut is still too long."""
-    key, header = announce.key, announce.header.encode()[: 2 * ANSWER_TEXT.value]
+    key, header = announce.key, announce.header.encode()[: ANSWER_TEXT.value + 8]  # the cut may split a character
     return wire.Announce(
         key=wire.Key(kind=key.kind, round=key.round, ask=key.ask),
         attempt=announce.attempt,

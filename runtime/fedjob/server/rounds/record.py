@@ -9,6 +9,7 @@ from dataclasses import replace
 from ...model import MetaKey
 from ...telemetry import scores
 from ...telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
+from ...telemetry.warnings import SCORES_INCOMPLETE
 from ...tensors.tree import Tree
 from ...transport.objects.tensor_file import existing_file
 from ...workflows import pooled_evaluation
@@ -20,7 +21,6 @@ from .metric_weights import Weights
 from .task import TaskKey
 
 _SAME_MEAN = 0.01  # relative; equal shares of held-out rows still differ by their rounding
-_ROWS_MISSING = "EvaluatedRowsMissing"
 _STATE_ROWS = "set meta['num_evaluated'] in every result with metrics, and start a new run"
 
 
@@ -83,7 +83,7 @@ def pool_scores(job: Coordinator, number: int, model: Tree | None, pool: pooled_
         job.describe(replace(job.details, metrics={**found.metrics, **job.details.metrics}, curves=found.curves))
     elif not job.buffer_outcome:
         why = "its scores are of other models than the one with which it began"
-        job.warn(pooled_evaluation.NOT_POOLED, f"a round has no pooled metrics: {why}")
+        job.warn(SCORES_INCOMPLETE, f"a round has no pooled metrics: {why}")
 
 
 def _means(results: list[Message], weights: Weights) -> dict[str, float]:
@@ -97,11 +97,11 @@ def _means(results: list[Message], weights: Weights) -> dict[str, float]:
 
 def _check_weights(job: Coordinator, results: list[Message], means: dict[str, float]) -> None:
     """Warn once if missing counts keep a mean from having the weights that the sites intend."""
-    if any(warning.reason == _ROWS_MISSING for warning in job.warnings.shown()[0]):
+    if any(warning.message.endswith(_STATE_ROWS) for warning in job.warnings.shown()[0]):
         return
     if means and (unweighted := job.metric_weights.find_unweighted(results)):
         cause = f"{unweighted[0]} has neither trained nor given its number of evaluated rows"
-        job.warn(_ROWS_MISSING, f"the evaluation is not weighted like the rounds, as {cause}; {_STATE_ROWS}")
+        job.warn(SCORES_INCOMPLETE, f"the evaluation is not weighted like the rounds, as {cause}; {_STATE_ROWS}")
         return
     rows = {result.sender: job.metric_weights.count_rows(result) for result in results}
     lacking = {name: each.sender for each in results for name in each.metrics if name not in rows[each.sender]}
@@ -114,7 +114,7 @@ def _check_weights(job: Coordinator, results: list[Message], means: dict[str, fl
             cause = "earlier rounds gave no number of evaluated rows"
         else:
             continue
-        job.warn(_ROWS_MISSING, f"{name} is weighted by training examples, as {cause}; {_STATE_ROWS}")
+        job.warn(SCORES_INCOMPLETE, f"{name} is weighted by training examples, as {cause}; {_STATE_ROWS}")
         return
 
 

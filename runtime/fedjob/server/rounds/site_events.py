@@ -33,13 +33,12 @@ from ...transport.wire import wire_pb2 as wire
 from ...transport.wire.declines import read_decline
 from ...transport.wire.versions import UNSUPPORTED_VERSION
 from ...workflows.decentralized.lockstep import ROLL_CALL
-from ...workflows.validation import notice
 from .coordinator import Coordinator
 from .events import Announce, Ask, Cancel, Connect, Disconnect, Farewell, Result
 from .quorum import Wait
 from .site_table import Push
 from .task import TaskKey
-from .task_files import PartEntries, TaskFiles, Upload, examples_of, stem, task_key
+from .task_files import PartEntries, TaskFiles, Upload, examples_of, header_facts, stem, task_key
 
 _JOURNALLED_BYTES = 16 << 10  # as text, more would cost more time than a second file
 log = logging.getLogger(__name__)
@@ -371,18 +370,14 @@ class SiteEvents:
         """Add a valid result to its task, unless this is over. entries: of its parts, for the journal."""
         if refusal := task.check_copy(entries):
             return self._decide(Result(name, task.key, refusal=refusal))
-        told = notice(header)
         if self._tasks.waits_for(task.key, name):
             if header.description and (refusal := self._describe(name, header.description)):
                 return self._decide(Result(name, task.key, refusal=refusal))
             self._job.compare_inputs(name, read_inputs(header.inputs))
             task.take(name, header, parts, entries, self._note_result(name, task, header))
             self._sites.reset_task_bytes(name)
-            if told:
-                log.warning("%s: %s", name, told, extra={"site": name})
-        facts = {"header": replace(header, description="", inputs={}).to_dict(), "parts": entries}
-        receipt = self._decide(Result(name, task.key, upload, facts=facts))
-        return replace(receipt, message=receipt.message or told)
+        facts = {**header_facts(header), "parts": entries}
+        return self._decide(Result(name, task.key, upload, facts=facts))
 
     def _note_result(self, name: str, task: TaskFiles, header: Header) -> SiteRound:
         """Show a result's metrics and examples in the status, as far as its kind has any; return the site's record."""

@@ -209,6 +209,7 @@ class TaskFiles:
         result = Message(
             self.key.kind, self.key.round, trees, site, header.num_examples, header.metrics, header.meta, held, base
         )
+        result = replace(result, weight_source=header.weight_source)
         if header.scores:
             result = replace(result, scores=header.scores)
             result = replace(result, metrics={**header.metrics, **pooled([result]).metrics})
@@ -226,7 +227,7 @@ class TaskFiles:
                 self._restore(entry, journal)
 
     def _restore(self, entry: Mapping[str, Any], journal: Journal) -> None:
-        header, site = Header(**entry["header"]), entry["site"]
+        header, site = header_from_facts(entry), entry["site"]
         if self.kind.trains and not entry["parts"].keys() >= set(self.kind.needs):
             return  # secure aggregation has been switched on or off since
         if why := self._check_meta(header):  # the release that accepted it may have expected less
@@ -339,6 +340,18 @@ def packed_parts(
 def part_sizes(parts: Mapping[str, TensorFile]) -> tuple[tuple[str, int, str], ...]:
     """Return the parts of a task as `TaskState` has them."""
     return tuple((name, part.size, part.digest) for name, part in parts.items())
+
+
+def header_facts(header: Header) -> dict[str, Any]:
+    """Return a result's header for the journal. A server that is rolled back to 0.5 rejects unknown fields in it."""
+    fields = replace(header, description="", inputs={}, weight_source="").to_dict()
+    return {"header": fields, "weight_source": header.weight_source}
+
+
+def header_from_facts(entry: Mapping[str, Any]) -> Header:
+    """Return the header in an entry of the journal, which may be from 0.5."""
+    fields = {name: value for name, value in entry["header"].items() if name != "left_out"}
+    return replace(Header(**fields), weight_source=entry.get("weight_source", ""))
 
 
 def _restored_part(entry: Mapping[str, Any], journal: Journal) -> Tree:

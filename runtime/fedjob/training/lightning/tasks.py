@@ -18,6 +18,7 @@ from ...model import FLModel
 from .. import random_state, weights
 from ..exchange import ModelExchange
 from ..patches import Patches, nothing, overridden
+from ..repeated_metrics import add_metrics
 from ..shards import ShardedExchange
 from . import callbacks, switches
 from .classes import is_a, package_of
@@ -101,8 +102,8 @@ class Tasks:
             patches.wrap(self._trainer.validate_loop, "_evaluation_step", rows.count_step)
             found, is_global = self._score("validate", args, options)
         if is_global:
-            self._exchange.evaluated = rows.by_metric(found)
-            self._exchange.metrics = {name: value for each in found for name, value in each.items()}
+            metrics = {name: value for each in found for name, value in each.items()}
+            add_metrics(self._exchange, metrics, rows.by_metric(found))
         return found
 
     def test(self, *args: Any, **options: Any) -> Any:

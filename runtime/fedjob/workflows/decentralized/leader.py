@@ -16,7 +16,7 @@ from ...model.held import MODEL, Held
 from ...model.task_kinds import TaskKind
 from ...tensors.precision import master_form
 from .. import finite
-from ..aggregation import normalized, uniform, weighted_mean
+from ..aggregation import normalized, uniform, weigh, weighted_mean
 from ..peers import Holdings, Message, ServerPeers, SitePeers
 from . import holding
 
@@ -30,7 +30,7 @@ _REASONS = "^reasons"  # a key of the meta of a leader's result; no site has thi
 def Lead(model: Held, updates: Sequence[Message], by: Callable[[Message], float] = uniform) -> Message:  # noqa: N802
     """Request the weighted mean of those updates of `model` that are valid. Their senders hold `model` too."""
     held = {update.sender: update.held[MODEL] for update in updates}
-    weights = {update.sender: by(update) for update in updates}
+    weights = weigh(updates, by)
     return Message(LEAD.name, updates[0].round, meta=weights, held={MODEL: model.at(*model.holders, *held), **held})
 
 

@@ -32,7 +32,7 @@ from ....tensors.precision import first_beyond, wire_form
 from ....tensors.safetensors import Layout, TensorSpec
 from ....tensors.stochastic_rounding import is_narrow
 from ....tensors.tree import Block, LazyTree, Tree
-from ....workflows.aggregation import WEIGHTINGS, Summed, stepped
+from ....workflows.aggregation import WEIGHTINGS, Summed, stepped, weigh
 from ....workflows.algorithm import AnyAlgorithm
 from ....workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
 from ....workflows.peers import Answers, Close, Message, ServerPeers
@@ -226,7 +226,8 @@ class _Sum:
 
     def _mask_task(self) -> tuple[Roster, Message]:
         frozen = {site: read(Frozen, bytes_in(update.parts[FROZEN])) for site, update in self._updates.items()}
-        members = tuple(Member(s, f.update, f.key, float(self._by(self._updates[s]))) for s, f in frozen.items())
+        by_site = weigh(self._updates.values(), self._by)
+        members = tuple(Member(s, f.update, f.key, float(by_site[s])) for s, f in frozen.items())
         weights, buffers = shares([member.weight for member in members]), model_buffers.floats(self._model.layout)
         scales = tuple(
             # The channels of a buffer, such as a variance, may differ by more orders of magnitude than 32 bits hold.

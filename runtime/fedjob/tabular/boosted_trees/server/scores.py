@@ -65,7 +65,7 @@ def score(peers: ServerPeers, sites: Sites, totals: Totals) -> Details:
     if withholding := [site for site, told in sites.present.items() if not told.metrics]:
         if len(withholding) < len(sites.present):
             names = ", ".join(withholding)
-            peers.warn("MetricsWithheld", f"the job has no pooled metrics, as {names} must withhold metrics")
+            peers.warn("ScoresIncomplete", f"the job has no pooled metrics, as {names} must withhold metrics")
         return Details(site_metrics=own)
     validating = [site for site, told in sites.present.items() if told.validates]
     if validating and (lacking := sorted(sites.present.keys() - validating)):
