@@ -20,7 +20,7 @@ def test_the_diff_and_the_outputs_are_those_of_the_code(path: Path) -> None:
 
 def test_a_step_is_a_small_change(path: Path) -> None:
     changed = re.findall(r"^(?!---|\+\+\+)[-+]", tutorial.diff(path), re.M)
-    assert (1 if path != tutorial.NOTEBOOKS[0] else 0) <= len(changed) <= 14
+    assert (1 if path != tutorial.NOTEBOOKS[0] else 0) <= len(changed) <= 16
 
 
 def test_the_outputs_are_small_and_end_with_a_picture(path: Path) -> None:

@@ -140,7 +140,9 @@ def run_over_wire(
 
         return train
 
-    config, rounds = testing._server_config(folder, workflow, model, clients, required, exchange), testing._Rounds()
+    accept = testing.run.__kwdefaults__["accept"]  # see `_idle_sites`
+    config = testing._server_config(folder, workflow, model, clients, required, exchange, accept=accept)
+    rounds = testing._Rounds()
     limits = replace(limits_of(config.job.spec), wait_seconds=0.0, site_lost_seconds=30.0, start_seconds=30.0)
     kinds = algorithm_of(config).task_kinds
     coordinator = Coordinator(sorted(clients), frozenset(required), limits, folder, kinds=kinds)

@@ -349,8 +349,8 @@ def test_the_copy_of_a_submitted_model_that_a_site_scores_is_neither_named_nor_p
 def test_without_rounds_no_model_of_a_site_is_published(asks, uploads, monkeypatch):
     def script():
         fedjob.init({"w": SECRET})
-        while fedjob.receive():
-            fedjob.send(FLModel(params={"w": SECRET}, metrics={"score": 1}))
+        while fedjob.receive(into={"w": (own := SECRET.copy())}):
+            fedjob.send(FLModel(params={"w": own}, metrics={"score": 1}))
 
     workflow = job(PeerCrossSiteEvaluation, rounds=0)
     if asks:

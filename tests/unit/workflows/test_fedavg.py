@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import FedAvg, FedAvgOptions
+from fedjob.api import Acceptance, FedAvg, FedAvgOptions
 from fedjob.model.header import Header
 from fedjob.server.rounds.task import TaskKey
 from harness.sampling import count_examples
@@ -131,6 +131,7 @@ def test_the_final_evaluation_is_one_more_ask_and_moves_nothing(network: Network
     assert result.file == testing.run(plain, START, FOUR).file
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_optimizer_params_that_differ_are_dropped_with_a_word(caplog: pytest.LogCaptureFixture) -> None:
     def optimises(count: int) -> testing.Client:
         return lambda model: FLModel(params=model.params, optimizer_params={"m": np.zeros(count)})
@@ -143,6 +144,7 @@ def test_optimizer_params_that_differ_are_dropped_with_a_word(caplog: pytest.Log
     ]
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_optimizer_params_are_averaged_and_handed_on(network: Network) -> None:
     seen: list[float] = []
 
@@ -177,7 +179,9 @@ def test_law_equal_updates_come_back_bit_for_bit(values: list[float], n: int) ->
     clients = {
         f"s{k}": lambda _, k=k: FLModel(params={"w": update}, meta={"num_examples": 3 * k + 1}) for k in range(n)
     }
-    result = testing.run(FedAvg(rounds=1), {"w": np.zeros_like(update)}, clients)
+    result = testing.run(
+        FedAvg(rounds=1), {"w": np.zeros_like(update)}, clients, accept=[Acceptance(reason="ModelUnchanged")]
+    )
     assert result.params["w"].tobytes() == update.tobytes()
 
 
@@ -214,6 +218,7 @@ def counts(fails_in: int | None = None) -> testing.Client:
     return train
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_kept_state_comes_back_only_if_the_result_counted(network: Network) -> None:
     clients = {"a": counts(), "b": counts(fails_in=1)}
     seen: dict[str, list[float]] = {name: [] for name in clients}
@@ -245,6 +250,7 @@ def test_kept_state_survives_a_killed_server(crash_points) -> None:
         assert killed.file == undisturbed.file, k
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_a_site_cannot_claim_transfers_from_other_sites(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Header, "to_dict", lambda header: {**vars(header), "received": [("b", 1 << 60, False)]})
     sites: dict[str, testing.Client] = dict.fromkeys("ab", lambda model: FLModel(params=model.params))

@@ -46,6 +46,7 @@ def test_three_rounds_by_hand(optimizer: str, corrected: bool, m: list[float], v
     assert error(result, START["w"] + 2 * (m / (np.sqrt(v) + 0.3)).sum()) < 1e-13
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_rounding_on_the_wire_is_not_taken_for_a_gradient() -> None:
     start = {"w": np.float32([0.1, 0.7])}
     result = run(workflow("FedOpt", 2), start, pushing(0), exchange=Exchange(dtype="BF16"))

@@ -76,6 +76,7 @@ def reword_refusal(announce: wire.Announce):
         announce.header = json.dumps(header)
 
 
+@pytest.mark.usefixtures("_idle_sites")
 def test_swarm_leaves_out_the_update_that_its_leader_refuses(on_the_wire):
     on_the_wire(reword_refusal)
     sites = {"a": echo, "b": echo, "c": lambda _: FLModel(params={"w": np.ones(47)})}
