@@ -10,9 +10,10 @@ from typing import Any
 from ..api import limits
 from ..api.result import Absence
 from ..base.text.sanitize import one_line
-from . import MetaKey, ParamsType, WeightSource, values
+from . import MetaKey, ParamsType, WeightSource
 from .held import Held, read_held
 from .inputs import read_inputs
+from .metric_names import check_names, shorten_name
 from .score_counts import unpacked
 
 Cutback = tuple[str, float, tuple[str, ...]]
@@ -106,7 +107,7 @@ def read_evaluated(meta: Mapping[str, Any], metrics: Collection[str]) -> dict[st
     """Return the number of rows behind each of these metrics, where the meta of a result states a valid one."""
     stated = meta.get(MetaKey.NUM_EVALUATED)
     if isinstance(stated, Mapping):
-        counts = {values.shorten_name(name): count for name, count in stated.items()}
+        counts = {shorten_name(name): count for name, count in stated.items()}
     else:
         counts = dict.fromkeys(metrics, stated)
     return {name: float(counts[name]) for name in metrics if _is_count(counts.get(name))}
@@ -128,8 +129,8 @@ def _bytes(value: Any) -> int:
 
 def _read_metrics(metrics: Mapping[str, Any]) -> dict[str, float]:
     """Return the metrics under the names that the records use. Raises TypeError or ValueError."""
-    values.check_names(metrics)
-    return {values.shorten_name(name): _number(name, value) for name, value in metrics.items()}
+    check_names(metrics)
+    return {shorten_name(name): _number(name, value) for name, value in metrics.items()}
 
 
 def _number(name: str, value: Any) -> float:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import operator
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from ..api.limits import ANSWER_METRICS, NAME
-from ..base.text.sanitize import cut, legible, one_line
+from ..base.text.sanitize import legible
 
 _TEXTS = (str, bytes, bytearray)
 _MOST_STEPS = 1 << 63
-_DIGEST_CHARACTERS = 8
 
 
 def name(value: Any, what: str) -> str:
@@ -53,6 +50,8 @@ def number(value: Any, what: str) -> float:
 
 def scores(metrics: Mapping[str, Any] | None) -> dict[str, float]:
     """Convert `FLModel.metrics` for transfer. Raises TypeError or ValueError with the metric's name."""
+    from .metric_names import check_names  # it loads pydantic, which would slow down `import fedjob`
+
     if metrics is None:
         return {}
     if not isinstance(metrics, Mapping):
@@ -60,29 +59,6 @@ def scores(metrics: Mapping[str, Any] | None) -> dict[str, float]:
     names = [_metric_name(key) for key in metrics]
     check_names(names)
     return {name: number(metrics[key], f"metrics[{key!r}]") for name, key in zip(names, metrics, strict=True)}
-
-
-def check_names(names: Collection[str]) -> None:
-    """Raise ValueError unless the records can keep a metric under each of these names."""
-    if len(names) > ANSWER_METRICS.value:
-        raise ValueError(
-            f"metrics has {len(names):,} names, expected at most {ANSWER_METRICS.value:,}; "
-            "send summaries, and write the details to a file in FEDJOB_OUTPUT"
-        )
-    seen = set()
-    for short in map(shorten_name, names):
-        if short in seen:
-            raise ValueError(f"metrics has two names that both read {short!r}; rename one of them")
-        seen.add(short)
-
-
-def shorten_name(name: str) -> str:
-    """Return a metric's name on one line and within the limit. A digest keeps truncated names distinct."""
-    line = one_line(name)
-    if len(line.encode()) <= NAME.value:
-        return line
-    digest = hashlib.sha256(line.encode()).hexdigest()[:_DIGEST_CHARACTERS]
-    return cut(line, NAME.value - _DIGEST_CHARACTERS) + digest
 
 
 def _metric_name(key: Any) -> str:
