@@ -1,6 +1,6 @@
 """Seeded stochastic rounding of weights to 16 or 8 bits.  PURE
 
-Rounding to nearest discards a change of less than half a step, in every round anew. Here, a value goes to the farther
+Rounding to nearest discards a change of less than half a step, in every round. Here, a value goes to the farther
 of its two neighbors with a probability that makes the expected result exact, so small changes add up. A value that
 the dtype holds exactly never moves.
 
