@@ -151,7 +151,9 @@ class Hub:
     """Replaces `SiteEvents`. Exchanges one object in each direction with one site, across reconnects."""
 
     # No site is of its attempt, so none is offered a final model.
-    job = SimpleNamespace(attempt=None, dispatcher=SimpleNamespace(largest_sum=0))
+    job = SimpleNamespace(
+        attempt=None, limits=SimpleNamespace(oldest_client=None), dispatcher=SimpleNamespace(largest_sum=0)
+    )
 
     def __init__(self, source: Source) -> None:
         self.clients, self.kinds = (SITE,), ("Train",)

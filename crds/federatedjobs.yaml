@@ -2730,7 +2730,7 @@ spec:
                       maxLength: 128
                       pattern: ^[^\s\x00]+$
                     value:
-                      description: 'Value after the last completed round. Allowed: a number in quotes.'
+                      description: 'Newest value; once the job is complete, that of its final model. Allowed: a number in quotes.'
                       type: string
                       maxLength: 64
                     sites:

@@ -43,7 +43,9 @@ def test_each_version_reads_the_digests_of_the_other(tmp_path_factory, tmp_path,
         }
         job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "job"}, "spec": spec}
         (tmp_path / "job.json").write_text(json.dumps(job))
-        releases.fedjob(releases.ROOT, tmp_path, "run", "job.json", *(["--resume"] if version == second else []))
+        if version == first:
+            releases.begin(sources["release"], tmp_path, "job.json")
+        releases.fedjob(releases.ROOT, tmp_path, "run", "job.json", "--resume")
     refusal = "frozen tensors differ from those of the job's model: 0.weight"
     assert (
         f"{sources[second]}/runtime/fedjob/__init__.py {refusal}" in (tmp_path / "runs/job-01/logs/a.log").read_text()

@@ -1,4 +1,4 @@
-"""Masks, noise, trees and regression work between the last release and today's code, whichever runs the server."""
+"""Masks, noise, trees and regression work between the last release and today's code, in the jobs that the release began."""
 
 import json
 import shutil
@@ -32,7 +32,9 @@ def run_mixed(tmp_path_factory):
             runtimes[site["name"]] = str(sources[version] / "runtime")
             site["env"] = [{"name": "PYTHONPATH", "value": runtimes[site["name"]]}]
         (folder / "job.json").write_text(json.dumps(job))
-        releases.fedjob(sources[server], folder, "run", "job.json")
+        if server == "today":
+            releases.begin(sources["release"], folder, "job.json")
+        releases.fedjob(sources[server], folder, "run", "job.json", *(["--resume"] if server == "today" else []))
         for site, runtime in runtimes.items():
             assert runtime in (folder / releases.RUN / "logs" / f"{site}.log").read_text()
         return folder / releases.RUN

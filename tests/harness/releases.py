@@ -126,6 +126,11 @@ def fedjob(source: Path, folder: Path, *arguments: str, code: int = 0) -> str:
     return said
 
 
+def begin(source: Path, folder: Path, job_file: str) -> None:
+    """Let a release begin a run that fails before its first round, so that `--resume` runs it as a started job."""
+    fedjob(source, folder, "run", job_file, "--set", "trainer.command=[python, -c, 'raise SystemExit(1)']", code=1)
+
+
 def is_held(folder: Path) -> bool:
     """Return whether the job in a folder has reached the round in which its file `hold` stops a site."""
     return (folder / "answered").exists() and (folder / "holding").exists()

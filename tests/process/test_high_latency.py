@@ -85,5 +85,7 @@ def test_the_last_release_makes_the_same_model_on_a_far_link(new_job, far, tmp_p
     paths = {"a": old if older == "site" else now, "b": now, "c": now}
     sites = [{"name": name, "env": [{"name": "PYTHONPATH", "value": path}]} for name, path in paths.items()]
     monkeypatch.setenv("PYTHONPATH", old if older == "server" else now)
+    job = new_job(f"SIZE = 10{SCRIPT}", sites, workflow=ROUNDS)
+    releases.begin(Path(old).parent, job / ".", "job.yaml")
     with far():
-        assert new_job(f"SIZE = 10{SCRIPT}", sites, workflow=ROUNDS).run().model.endswith(expected)
+        assert job.run("--resume").model.endswith(expected)

@@ -1,4 +1,4 @@
-"""Scripts and servers of the last release work with today's; those before the oldest supported one are rejected."""
+"""Scripts and servers of the last release work with today's in the jobs that it began; older ones are rejected."""
 
 import json
 from functools import cache
@@ -49,7 +49,7 @@ def sources(tmp_path_factory):
 def run_job(sources, tmp_path_factory):
     """Return a function that runs a job with a version at its server and at each of three sites."""
 
-    def run(server, versions, /, size=10, code=0, policy=None, **spec):
+    def run(server, versions, /, size=10, code=0, policy=None, is_new=False, **spec):
         folder = tmp_path_factory.mktemp("mixed")
         (folder / "train.py").write_text(SCRIPT)
         runtimes = {site: str(sources[version] / "runtime") for site, version in zip("abc", versions, strict=True)}
@@ -65,6 +65,9 @@ def run_job(sources, tmp_path_factory):
         if policy:
             (folder / "policy.json").write_text(json.dumps(policy))
             options = ["--policy", "policy.json"]
+        if server == "today" and not is_new:
+            releases.begin(sources["release"], folder, "job.json")
+            options.append("--resume")
         said = releases.fedjob(sources[server], folder, "run", "job.json", *options, code=code)
         [run_folder] = (folder / "runs").glob("mixed-*")
         for site, runtime in runtimes.items() if code == 0 else ():
@@ -97,13 +100,16 @@ def test_a_job_with_both_versions_makes_the_model_of_the_release(name, server, o
 @pytest.mark.parametrize(
     "spec", [{}, pytest.param({"server": {"aggregators": 2}}, marks=pytest.mark.nightly)], ids=["direct", "aggregators"]
 )
-def test_an_older_client_is_rejected_with_both_versions_and_the_step(spec, run_job):
-    run, said = run_job("today", ("unsupported", "today", "today"), code=1, policy=WITHHOLDS_ERRORS, **spec)
-    why = f"UnsupportedVersion: the training script {NEEDED}; rebuild the training image"
+@pytest.mark.parametrize(("client", "found"), [("release", "0.5.0"), ("unsupported", "0.4.0")])
+def test_an_older_client_fails_a_new_job_with_both_versions_and_the_step(spec, client, found, run_job):
+    run, said = run_job("today", (client, "today", "today"), code=1, policy=WITHHOLDS_ERRORS, is_new=True, **spec)
+    why = (
+        f"a: the training script has fedjob {found}, but fedjob {__version__} needs 0.6 or later; rebuild the training"
+    )
     status = json.loads((run / "status.json").read_text())
     assert why in said
     assert why in status["message"]
-    assert [(each["reason"], each["sites"]) for each in status["warnings"]] == [("UnsupportedVersion", ["a"])]
+    assert (status["reason"], status["warnings"]) == ("UnsupportedVersion", [])
 
 
 def test_an_older_server_is_rejected_with_both_versions_and_the_step(run_job):

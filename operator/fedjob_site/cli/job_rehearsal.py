@@ -17,7 +17,7 @@ from fedjob.base.terminal import say_error
 from fedjob.cli.run import run_and_show
 from fedjob.cluster.sites.site import find_job
 from fedjob.errors import ConfigError
-from fedjob.jobfile import parse_override
+from fedjob.jobfile import defaults, parse_override
 from fedjob.jobfile.overrides import Override
 from fedjob.local import assigned_job
 from fedjob.local.containers import InContainers
@@ -73,7 +73,8 @@ def _prepare_run(spec: SiteJobSpec, overrides: Sequence[Override], config: Confi
     runs = config.folder / "rehearsals" / spec.job.namespace
     folder = choose_directory(runs, job.metadata.name, resume=resume)
     policies = {site.name: PolicyFile(home.config_file, config.policy) for site in job.spec.sites}
-    return Run(job, folder.resolve(), Path.cwd(), data, policies=policies)
+    # An assignment spells out its settings, and does not tell when its job began.
+    return Run(job, folder.resolve(), Path.cwd(), data, policies=policies, defaults_version=defaults.UNRECORDED)
 
 
 @contextlib.contextmanager

@@ -166,6 +166,7 @@ class ServerConfig(_Config):
     slowdown: int = 1  # factor of all deadlines, in a local run whose sites take turns
     awaits_scripts: bool = False  # after a complete job, for as long as they run: a local runner ends them
     continued_after: int = 0  # as in status.server
+    oldest_client: tuple[int, int] | None = None  # release, if a later one than the oldest supported
 
 
 class SiteConfig(_Config):

@@ -13,7 +13,7 @@ from ..api import SiteJobSpec
 from ..base.terminal import say_error
 from ..cluster.control import manifest
 from ..errors import ConfigError
-from ..jobfile import Override
+from ..jobfile import Override, defaults
 from ..jobfile.job_series import Member, Series, SeriesOptions, plan_series
 from ..jobfile.load import text_of
 from ..local import assigned_job, policy_files
@@ -45,6 +45,8 @@ class Rehearsals:
 
     def create_mode(self, run: Run) -> InContainers:
         """Return the mode that makes a run of one of the jobs a rehearsal."""
+        if self.is_assignment:  # it spells out its settings, and does not tell when its job began
+            run.defaults_version = defaults.UNRECORDED
         return InContainers(Rehearsal(run, self.stage, is_assignment=self.is_assignment))
 
 

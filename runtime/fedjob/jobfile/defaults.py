@@ -18,6 +18,7 @@ from ..api import FederatedJob, JobSpec
 from ..api.v1alpha1.fields import Broken
 from ..api.v1alpha1.traits import Sends
 from ..api.v1alpha1.workflow import Options
+from ..base.releases import OLDEST_CLIENT
 from . import delta
 from .metric_goals import broken_goal_rules, infer_goal
 
@@ -107,6 +108,11 @@ def broken_rules(spec: JobSpec, version: str) -> Iterator[Broken]:
         yield from broken_goal_rules(stop, ("workflow", "stopWhen"))
     if (best := spec.model.best) and (is_new or "goal" not in best.model_fields_set):
         yield from broken_goal_rules(best, ("model", "best"))
+
+
+def oldest_client(version: str) -> tuple[int, int] | None:
+    """Return the oldest release that may run the scripts of a job with these defaults; None for any supported one."""
+    return OLDEST_CLIENT if is_since(version, "0.6") else None
 
 
 def write_out(job: FederatedJob, document: Mapping[str, Any]) -> dict[str, Any]:

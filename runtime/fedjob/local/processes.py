@@ -300,5 +300,6 @@ def _configure_server(run: Run, initial: Path | None, *, awaits_scripts: bool) -
         workflow_siblings=workflow_files.read_siblings(run.job.spec, run.source),
         metrics=run.metrics.get(SERVER),
         slowdown=run.slowdown,
+        oldest_client=defaults.oldest_client(run.defaults_version),
         awaits_scripts=awaits_scripts,
     )

@@ -236,7 +236,7 @@ def _coordinator(config: ServerConfig) -> Coordinator:
     return make(
         [s.name for s in spec.sites],
         frozenset(spec.required_sites),
-        limits_of(spec).slowed(config.slowdown),
+        replace(limits_of(spec), oldest_client=config.oldest_client).slowed(config.slowdown),
         config.state,
         evaluators=spec.evaluators,
         attempt=config.attempt,

@@ -66,7 +66,7 @@ class JobService(Transfers):
                 self._script_logs.take(site, first.script_log)
             return
         hello = _expect_hello(first)
-        if why := versions.explain_unsupported_client(hello):
+        if why := versions.explain_unsupported_client(hello, self._sites.job.limits.oldest_client):
             self._sites.reject_unsupported(site, hello.attempt, why)
             raise Refused(why)
         outbox: _Outbox = asyncio.Queue()

@@ -170,6 +170,5 @@ def test_the_model_keeps_its_bytes_and_no_script_restarts(hub_cluster, far, mach
 
     later = job_fixture.submit(hub_cluster, describe("later", 6))
     approve(later, far, machine, clone)
-    later.complete()
+    later.wait("to reject the release's image", lambda: later.raw["status"].get("failure") == "UnsupportedVersion")
     assert later.raw["status"]["server"]["image"].endswith(__version__)
-    assert later.model() == expected

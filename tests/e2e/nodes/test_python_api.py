@@ -12,7 +12,6 @@ import fedjob.cluster
 from fedjob_operator import names
 from harness import releases, tutorial
 from harness.kubernetes.cluster import release_image
-from harness.kubernetes.cluster.installation import SYSTEM, tracker_secret
 from harness.kubernetes.cluster.job_fixture import JOB_SECONDS, TEAM
 from harness.kubernetes.kube import until
 from harness.sources import ROOT
@@ -109,35 +108,13 @@ def test_a_pod_runs_a_workflow_of_several_files_with_its_service_account(project
 
 
 @pytest.mark.nightly
-def test_the_latest_releases_images_train_track_and_serve_downloads_under_this_operator(
-    project, cluster, hub, images, tmp_path
-):
-    release = releases.LATEST
-    for role in ("runtime", "server"):
-        (tmp_path / role).mkdir()
-        cluster.import_image(release_image.write(images, release, tmp_path / role, role)[1])
-    cluster.apply(tracker_secret(TEAM))
-
-    def use_images(tag):
-        options = ["--reuse-values", "--set-string", f"serverImage.tag={tag},runtimeImage.tag={tag}", "--wait"]
-        hub.run("upgrade", "fedjob", str(ROOT / "charts" / "fedjob"), "--namespace", SYSTEM, *options)
-
-    use_images(release)
-    try:
-        tracked = {"tracking": [{"type": "MLflow"}]}
-        series = fedjob.cluster.connect(TEAM).submit_series("job.yaml", name="old", baseline=True, set=tracked)
-        runs = series.wait().download()
-        for job in series:
-            status = job.status().resource["status"]
-            assert status["server"]["image"].endswith(release)
-            assert status["runtimeImage"].endswith(release)
-            assert "SidecarFailed" not in [each["reason"] for each in status["conditions"]]
-            job.cancel()
-    finally:
-        use_images(images.tag)
-    assert runs["old"].model["w"].tolist() == fedjob.run("job.yaml").model["w"].tolist()
-    alone = fedjob.run("job.yaml", set={"workflow.type": "Alone"})
-    assert runs["old-alone"].site_models["hospital-b"]["w"].tolist() == alone.site_models["hospital-b"]["w"].tolist()
+def test_the_latest_releases_training_image_fails_a_new_job(project, cluster, images, tmp_path):
+    image, archive = release_image.write(images, releases.LATEST, tmp_path)
+    cluster.import_image(archive)
+    job = fedjob.cluster.connect(TEAM).submit("job.yaml", name="old", set={"trainer.image": image})
+    with pytest.raises(fedjob.JobFailed, match=r"has fedjob 0\.5\.0, but .* needs 0\.6 or later; rebuild"):
+        job.wait(JOB_SECONDS)
+    job.cancel()
 
 
 @pytest.mark.nightly

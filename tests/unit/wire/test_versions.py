@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from fedjob import __version__
+from fedjob.errors import JobFailed
 from fedjob.server.rounds.coordinator import Coordinator
 from fedjob.server.rounds.limits import Limits
 from fedjob.server.rounds.site_events import SiteEvents
@@ -38,11 +39,12 @@ def test_a_supported_client_is_welcomed(coordinator, version):
 
 
 @pytest.mark.parametrize(("version", "found"), [("0.4.0", "fedjob 0.4.0"), ("", "an unknown version of fedjob")])
-def test_an_older_client_is_rejected_and_no_round_waits_for_it(coordinator, version, found):
+def test_an_older_client_fails_the_job(coordinator, version, found):
     with pytest.raises(Refused, match=f"has {found}, but fedjob {__version__} needs .*; rebuild the training") as error:
         attend(coordinator, version)
-    [warning], _ = coordinator.warnings.shown()
-    assert (warning.reason, warning.message, warning.sites) == ("UnsupportedVersion", str(error.value), ("a",))
+    with pytest.raises(JobFailed) as failure:
+        coordinator.raise_site_defect()
+    assert (failure.value.reason, failure.value.message) == ("UnsupportedVersion", f"a: {error.value}")
     assert str(error.value) in coordinator.dispatcher.sites.lost()["a"].message
 
 
@@ -50,4 +52,4 @@ def test_an_older_client_of_another_attempt_does_not_make_its_site_depart(coordi
     with pytest.raises(Refused):
         attend(coordinator, "0.4.0", attempt=2)
     assert coordinator.dispatcher.sites.lost() == {}
-    assert coordinator.warnings.shown() == ((), 0)
+    coordinator.raise_site_defect()

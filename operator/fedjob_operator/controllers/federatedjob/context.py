@@ -8,6 +8,7 @@ from datetime import datetime
 
 from fedjob.api import FederatedJob, JobSpec
 from fedjob.api.v1alpha1.adoption import job_uid
+from fedjob.jobfile import defaults
 
 from ...resources.observed import Observed, Raw
 from ...resources.plan import Manifest, Plan
@@ -107,6 +108,7 @@ class Context:
             submitter=self.seen.submitter,
             initial=memory.initial,
             continued_after=memory.continued_after,
+            oldest_client=defaults.oldest_client(memory.defaults_version),
         )
 
     def select_writes(self, wanted: Iterable[Manifest]) -> tuple[Manifest, ...]:

@@ -541,6 +541,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Raise spec.workflow.options.maxIterations, or correct extreme values, then submit the job again.",
             ),
             **{reason: Reason(kind.meaning, _MEND_DEFECT) for reason, kind in defects.KINDS.items()},
+            "UnsupportedVersion": Reason(
+                "The fedjob in a training image is too old for the job; the message has both versions.",
+                "Rebuild the image with the hub's release, then resume the job.",
+            ),
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",
                 "Undo that change, then resume the job.",

@@ -127,7 +127,10 @@ class Metric(Part):
 
     name: MetricName = Field(description="Name of the metric.")
     value: str | None = Field(
-        default=None, max_length=64, title="a number in quotes", description="Value after the last completed round."
+        default=None,
+        max_length=64,
+        title="a number in quotes",
+        description="Newest value; once the job is complete, that of its final model.",
     )
     sites: Count | None = Field(default=None, description="Number of sites in the mean, if it is not of all sites.")
 

@@ -227,6 +227,10 @@ class Coordinator:
         if inputs and (defect := self._inputs.compare(site, inputs)):
             self._monitor.fail(explain([defect], self.limits.accept))
 
+    def fail(self, failure: JobFailed) -> None:
+        """Fail the job from another thread than the workflow's."""
+        self._monitor.fail(failure)
+
     def raise_site_defect(self) -> None:
         """Raise JobFailed if a site has reported a defect. Every wait for sites does so too."""
         self._monitor.raise_if_failed()
@@ -280,6 +284,7 @@ class Coordinator:
         self._monitor.set_awaiting_sites(awaiting=True)
         with self._monitor.locked():
             while True:
+                self._monitor.raise_if_failed()  # it may be the cause of a departure
                 self._sites.check_quorum_reachable(count)
                 here = self._sites.heard_from().intersection(self.clients)
                 seconds_left = self._monitor.seconds_to_start_deadline()

@@ -17,7 +17,7 @@ from typing import Any
 
 from ...api.limits import INLINE_BYTES
 from ...api.result import Absence
-from ...errors import CodecError, TransportError
+from ...errors import CodecError, JobFailed, TransportError
 from ...model.description import unpacked
 from ...model.header import Header
 from ...model.inputs import read_inputs
@@ -95,14 +95,14 @@ class SiteEvents:
             self._dispatcher.handle(Connect(name, push, attempt))
 
     def reject_unsupported(self, name: str, attempt: int, why: str) -> None:
-        """Record that a site's process is too old to take part, so that no round waits for it.
+        """Fail the job, because a site's process is too old to take part and no restart can cure that.
 
         The server states the cause itself, because the site may withhold the text of its script's error.
         """
         if attempt != self._job.attempt:
             return
-        self._job.warnings.set(UNSUPPORTED_VERSION, why, name)
-        self._job.warnings.save()
+        if not self.is_revoked(name):
+            self._job.fail(JobFailed(UNSUPPORTED_VERSION, f"{name}: {why}"))
         with contextlib.suppress(OSError):  # a full disk; the site's supervisor reports the departure too
             self.gone(name, UNSUPPORTED_VERSION, why)
 

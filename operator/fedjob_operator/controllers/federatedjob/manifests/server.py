@@ -64,6 +64,7 @@ class ServerContext:
     may_track: bool = True  # False if the pod cannot start with the sidecar for spec.tracking
     blocks_drains: bool = True  # False while the server has no round to interrupt
     continued_after: int = 0  # see `PersistedState`
+    oldest_client: tuple[int, int] | None = None  # see `ServerConfig`
     initial: InitialModel = NO_INITIAL_MODEL
     owner_uid: str = ""  # metadata.uid, which differs from `uid` after an adoption; "" for the same
 
@@ -132,6 +133,7 @@ def config_map(of: ServerContext) -> Manifest:
         uid=of.uid,
         attempt=of.attempt,
         continued_after=of.continued_after,
+        oldest_client=of.oldest_client,
         trust_domain=settings.trust_domain,
         listen=f"[::]:{names.JOB_PORT}",
         tls=Path(names.TLS_FOLDER),

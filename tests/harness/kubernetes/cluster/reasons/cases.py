@@ -67,6 +67,7 @@ NOT_HERE: Final = {
     Told("SiteJob", "Running", "NoRoomForBase"): "it needs an upload: tests/e2e/nodes/test_base_sites.py",
     Told("SiteJob", "Finished", "BaseUnavailable"): "it needs an upload: tests/e2e/nodes/test_base_sites.py",
     Told("SiteJob", "Finished", "ImageUnsupported"): "it needs another image: tests/e2e/nodes/test_python_api.py",
+    Told("FederatedJob", "Failed", "UnsupportedVersion"): "it needs another image: tests/e2e/nodes/test_python_api.py",
     Told("SiteJob", "Running", "BatchJobs"): "it needs Slurm: tests/e2e/nodes/test_machine_sites.py",
     **{
         Told("FederatedSite", kind, reason): _FAR
