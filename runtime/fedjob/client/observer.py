@@ -74,6 +74,9 @@ class Observer:
     def on_log(self, name: str, value: float) -> None:
         """The script has logged a value, on any thread."""
 
+    def on_encode(self, result: Result) -> None:
+        """A result is about to be encoded. This is the last moment to report a defect in it."""
+
     def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
         """A result is encoded as these parts, and is about to be uploaded."""
 

@@ -7,7 +7,7 @@ import logging
 import os
 import threading
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -24,7 +24,6 @@ from ..transport.wire.decode import read_message
 from .observer import Observer
 
 if TYPE_CHECKING:
-    from ..tensors.safetensors import Encoder
     from .messages import Result
 
 log = logging.getLogger("fedjob")
@@ -74,7 +73,7 @@ class SiteWarnings(Observer):
         self.collect()
 
     @override
-    def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
+    def on_encode(self, result: Result) -> None:
         """Pass on a defect of another rank before the result leaves."""
         self.collect()
 

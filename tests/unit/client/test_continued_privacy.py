@@ -9,12 +9,14 @@ from contextlib import closing
 import numpy as np
 import pytest
 
+import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FedAvg
 from fedjob.api.config import Charged, ServerConfig
 from fedjob.client.peers.identity import OwnKey
 from fedjob.jobfile import validate
 from fedjob.privacy.differential_privacy.settings import noise_of
+from fedjob.privacy.differential_privacy.spending import decoded
 from fedjob.privacy.secure_aggregation.server.summing import _Sum
 from fedjob.server.state import attempts, opened_round
 from fedjob.server.state.journal import Journal
@@ -212,3 +214,15 @@ def test_a_training_without_an_update_counts_only_if_its_process_gets_another_ta
     with tapped(**shared) as wire:
         testing.run(FedAvg(rounds=2, quorum=1), MODEL, {"a": declining_once, "b": echo}, privacy=privacy())
     assert [(each.round, each.counted) for each in wire.of("a")] == ([(0, 1), (1, 2)] if restarts else [(1, 2)])
+
+
+def test_an_update_with_a_defect_is_not_stored_for_the_resumed_job(shared):
+    def main():
+        fedjob.init()
+        while fedjob.receive():
+            fedjob.send(FLModel(params=MODEL))
+
+    with tapped(**shared), pytest.raises(JobFailed, match="ModelNotLoaded"):
+        testing.run(FedAvg(rounds=2), MODEL, {"a": testing.Script(main)}, privacy=privacy())
+    spent = decoded((shared["a"]["privacy_folder"] / "noised" / "spending").read_bytes())
+    assert (spent.trainings, spent.frozen.round) == (1, 0)

@@ -17,7 +17,6 @@ from ...model.description import listed
 from ...model.receipt import Receipt
 from ...model.task_kinds import EVALUATE, TRAIN
 from ...telemetry.warnings import MODEL_NOT_LOADED
-from ...tensors.safetensors import Encoder
 from ...transport.wire import wire_pb2 as wire
 from ..messages import Result, model_digest
 from ..observer import Observer, ReportDefect, Warn
@@ -139,7 +138,7 @@ class LoopCheck(Observer):
         return True
 
     @override
-    def on_send(self, result: Result, parts: Sequence[Encoder]) -> None:
+    def on_encode(self, result: Result) -> None:
         """Report a result that cannot depend on the model of its task."""
         has_content = result.is_of_training or result.model.metrics or result.scores
         if not has_content or not self._ignores_model(result.task) or self._may_use_own_weights(result.task):

@@ -168,6 +168,9 @@ class FirstRank(Rank):
     def send(self, result: Result) -> tuple[Receipt, Result]:
         result = self._complete(result)
         result = self._round_if_wider(result)
+        if isinstance(result.model, FLModel):  # encoding rejects anything else
+            for observer in self._observers:
+                observer.on_encode(result)
         if self._is_held_back:  # encoding would store a noised update, which a resumed job would send
             return self._await_failure(), result
         messages.keep_base_for_narrower_script(self._top, result)
@@ -182,7 +185,7 @@ class FirstRank(Rank):
             announce.header = self._scores.within(announce.header, self._protect_scores(result))
         for observer in self._observers:
             observer.on_send(result, parts)
-        if self._is_held_back:
+        if self._is_held_back:  # another thread may have reported a defect meanwhile
             return self._await_failure(), result
 
         verdict = self._top.submit(announce, parts)
