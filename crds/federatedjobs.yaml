@@ -421,7 +421,7 @@ spec:
                         minimum: 3
                         maximum: 1000000
                       quantiles:
-                        description: 'Statistics: Quantiles to estimate from each histogram.'
+                        description: 'Statistics: Quantiles of each numeric column.'
                         type: array
                         maxItems: 16
                         items:

@@ -33,7 +33,10 @@ NEEDS = {
     "Krum": {"sites": "abcde"},
     "Regression": {"script": "regress.py", "workflow": {"rounds": 1, "options": REGRESSION}},
     "Split": {"script": "halves.py", "workflow": {"options": {"top": "c"}}},
-    "Statistics": {"script": "describe.py", "workflow": {"rounds": 2, "options": {"features": [{"name": "age"}]}}},
+    "Statistics": {  # the releases estimate quantiles differently
+        "script": "describe.py",
+        "workflow": {"rounds": 2, "options": {"features": [{"name": "age"}], "quantiles": []}},
+    },
     "TrimmedMean": {"sites": "abcde"},
 }
 MASKS = {"privacy": {"secureAggregation": "Masks"}}

@@ -7,8 +7,11 @@ import pytest
 
 import fedjob
 from fedjob import testing
+from fedjob.api.v1alpha1.defects import Acceptance
 from fedjob.api.v1alpha1.privacy import Privacy
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
+
+SITES_MAY_DIFFER = (Acceptance(reason="SitesDiffer"),)
 
 
 def run(options, tables, *, masks=True, rounds=1, min_count=0, **more):

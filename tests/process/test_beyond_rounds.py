@@ -88,10 +88,11 @@ def test_the_matrix_is_in_the_status_the_table_and_the_report(new_job: Callable[
 @pytest.mark.nightly
 def test_statistics_need_one_call_and_no_model(new_job: Callable[..., Job]) -> None:
     options = {"features": [{"name": "age", "low": 0, "high": 100}], "bins": 2}
-    script = "import fedjob; fedjob.send_statistics({'age': range(40, 80), 'name': ['Jane']})"
+    ages = "range(40, 80) if fedjob.get_site_name() == 'a' else [*range(40, 80)] * 2"
+    script = f"import fedjob; fedjob.init(); fedjob.send_statistics({{'age': {ages}, 'name': ['Jane']}})"
     run = new_job(script, "ab", workflow={"type": "Statistics", "rounds": 2, "options": options}).run()
     age = json.loads((run.folder / "statistics.json").read_text())["age"]
-    assert (age["overall"]["mean"], age["histogram"]["counts"]) == (59.5, [20, 60])
+    assert (age["overall"]["mean"], age["histogram"]["counts"]) == (59.5, [30, 90])
     assert "age by site" in (run.folder / "report.html").read_text()
     assert ("statistics.json" in run.job.output, "model.safetensors" in run.job.output) == (True, False)
 

@@ -20,6 +20,7 @@ from lifelines.utils import median_survival_times
 import fedjob
 from fedjob import testing
 from fedjob.api import Custom
+from harness.statistics_jobs import SITES_MAY_DIFFER
 
 pytestmark = pytest.mark.filterwarnings("ignore:::lifelines")
 
@@ -40,10 +41,10 @@ def run(monkeypatch):
         monkeypatch.delitem(sys.modules, name, raising=False)
     analyze = importlib.import_module("analyze")
 
-    def run(rows, faults=testing.Faults(), load=None, **options):
+    def run(rows, faults=testing.Faults(), load=None, accept=(), **options):
         script = testing.Script(partial(analyze.main, load or (lambda site, _: (rows[rows.site == site], False))))
         workflow = Custom(file="workflow.py", rounds=1, custom_options=OPTIONS | options)
-        return testing.run(workflow, None, dict.fromkeys(rows.site, script), faults=faults)
+        return testing.run(workflow, None, dict.fromkeys(rows.site, script), faults=faults, accept=accept)
 
     yield run
     for name in own:
@@ -146,10 +147,12 @@ def test_units_offsets_codes_and_the_order_of_columns_change_nothing(run):
     [("time", 1 / 30.4, "Smaller"), ("time", 1 / 365, "Smaller"), ("time", 24, "Larger"), ("age", 365, "Wider")],
 )
 def test_a_site_with_another_unit_is_named(run, column, factor, kind):
-    result = run(THREE.assign(**{column: THREE[column] * np.where(THREE.inst == 12, factor, 1)}))
+    result = run(
+        THREE.assign(**{column: THREE[column] * np.where(THREE.inst == 12, factor, 1)}), accept=SITES_MAY_DIFFER
+    )
     (found,) = result.history[-1].details.comparison.differences
     assert (found.column, found.kind, found.sites) == (column, kind, ("inst-12",))
-    assert found.message in [each.message for each in result.warnings if each.reason == "SitesDiffer"]
+    assert found.distorts == (column == "time")
 
 
 def test_a_reversed_covariate_is_named(run):

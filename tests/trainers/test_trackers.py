@@ -610,7 +610,7 @@ import fedjob
 own = {"w": np.zeros(4, np.float32)}
 if os.environ.get("STATISTICS"):
     fedjob.init()
-    fedjob.send_statistics({"x": np.arange(200.0)})
+    fedjob.send_statistics({"x": np.arange(200.0).repeat(1 if fedjob.get_site_name() == "a" else 2)})
 else:
     fedjob.init(own)
     while fedjob.is_running():

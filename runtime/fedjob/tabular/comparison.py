@@ -12,13 +12,13 @@ from typing import Final
 from ..base.text.formatting import names_text
 from ..telemetry.records import Comparison, Difference
 from ..workflows import site_differences
-from ..workflows.difference_rules import REVERSED, can_hide_reversal, is_comparable
+from ..workflows.difference_rules import REVERSED, SAME_ROWS, can_hide_reversal, is_comparable
 from ..workflows.peers import ServerPeers
 from ..workflows.profiles import Profile
 
 Columns = Mapping[str, Mapping[str, Profile]]  # by column and site
-SAME_ROWS: Final = "SameRows"
 _MOST_NAMES: Final = 8
+_EQUALS: Final = " = "  # between a column and its category
 
 
 def profile_categories(
@@ -55,7 +55,7 @@ def find_swaps(name: str, categories: Sequence[str], columns: Columns) -> Iterat
         sites = counts[one].keys() & counts[other].keys()
         pair = {site: profile_indicator(counts[one][site], counts[one][site] + counts[other][site]) for site in sites}
         differences = site_differences.compare(f"{name}: {one} and {other}", pair)
-        yield from (each for each in differences if each.kind == REVERSED)
+        yield from (replace(each, source=name) for each in differences if each.kind == REVERSED)
 
 
 def find_copies(fingerprints: Mapping[str, Hashable]) -> list[Difference]:
@@ -67,10 +67,19 @@ def find_copies(fingerprints: Mapping[str, Hashable]) -> list[Difference]:
 
 
 def publish(peers: ServerPeers, columns: Columns, sites: Sequence[str], further: Sequence[Difference]) -> Comparison:
-    """Compare the sites of a result, warn of their differences, and return the record. further: found otherwise."""
-    found = [*further, *site_differences.compare_table(columns)]
-    distinct = {(each.column, each.kind, each.sites): each for each in found}
-    return add_coverage(site_differences.publish(peers, list(distinct.values())), columns, sites)
+    """Compare the sites of a result, and return the record. Raises JobFailed as `site_differences.publish` does."""
+    return add_coverage(site_differences.publish(peers, find_differences(columns, further)), columns, sites)
+
+
+def find_differences(columns: Columns, further: Sequence[Difference]) -> list[Difference]:
+    """Return the differences in these columns, after those that were found otherwise. None is listed twice."""
+    found = [*further, *map(_add_source, site_differences.compare_table(columns))]
+    return list({(each.column, each.kind, each.sites): each for each in found}.values())
+
+
+def _add_source(difference: Difference) -> Difference:
+    name, separator, _ = difference.column.partition(_EQUALS)
+    return replace(difference, source=name) if separator and not difference.distorts else difference
 
 
 def add_coverage(comparison: Comparison, columns: Columns, sites: Sequence[str]) -> Comparison:
@@ -89,19 +98,30 @@ def add_coverage(comparison: Comparison, columns: Columns, sites: Sequence[str])
     if undecided := [repr(name) for name in compared if can_hide_reversal(columns[name])]:
         listed = names_text(undecided, _MOST_NAMES)
         sentences.append(f"Reversed codes are not ruled out in {listed}: the sites disagree, and have no majority.")
+    explained = {each.column for each in comparison.differences if each.distorts}
+    if constants := [repr(name) for name in compared if name not in explained and _has_own_constants(columns[name])]:
+        listed = names_text(constants, _MOST_NAMES)
+        sentences.append(f"Not compared in units and codes: {listed}, whose values are constant within each site.")
     return replace(comparison, columns=tuple(compared), sites=tuple(members), gaps=" ".join(sentences))
 
 
+def _has_own_constants(profiles: Mapping[str, Profile]) -> bool:
+    """Return whether a column other than a flag is constant within each site, but not between the sites."""
+    known = [own for own in profiles.values() if is_comparable(own)]
+    values = {own.mean for own in known}
+    return all(own.deviation == 0 for own in known) and len(values) > 1 and values != {0, 1}
+
+
 def publish_masked(peers: ServerPeers, *, are_copies: bool) -> Comparison:
-    """Return the record under masks, which show only whether all sites have the same rows, and warn if they do."""
+    """Return the record under masks, which show only whether all sites have the same rows. Raises JobFailed if so."""
     differences = [_describe_copies(sorted(peers.clients))] if are_copies else []
     return replace(site_differences.publish(peers, differences), skipped=site_differences.MASKED)
 
 
 def _describe_copies(sites: Sequence[str]) -> Difference:
     what = f"{names_text(sites, _MOST_NAMES)} have the same rows, so each row counts {len(sites)} times"
-    return Difference("all columns", SAME_ROWS, tuple(sites), f"{what}; give each site its own data")
+    return Difference("all columns", SAME_ROWS, tuple(sites), f"{what}; give each site its own data", distorts=True)
 
 
 def _name_indicator(name: str, category: str) -> str:
-    return f"{name} = {category}"
+    return f"{name}{_EQUALS}{category}"

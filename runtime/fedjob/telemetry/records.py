@@ -141,7 +141,7 @@ class Moments:
 class Histogram:
     """Counts of values: between the edges, outside them, and in cells that sites have suppressed.
 
-    quantiles: by level, of all these values; each is within a bin of the truth, or None. quantile_bounds: two edges
+    quantiles: by level, of all these values; None if unknown. quantile_bounds: two edges
     between which each lies; None for an end outside the range. left_out: sites whose values are not counted, and why.
     """
 
@@ -250,12 +250,18 @@ class Table:
 
 @dataclass(frozen=True)
 class Difference:
-    """A column in which some sites differ grossly from the others. kind: CamelCase. message: a sentence."""
+    """A column in which some sites differ grossly from the others. kind: CamelCase. message: a sentence.
+
+    distorts: whether it is a proven error that distorts the result. source: the job's column, if `column` names only
+    some of its categories.
+    """
 
     column: str
     kind: str
     sites: tuple[str, ...]
     message: str = ""
+    distorts: bool = False
+    source: str = ""
 
 
 @dataclass(frozen=True)

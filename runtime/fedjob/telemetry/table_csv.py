@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import math
+import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -18,6 +19,8 @@ COVARIANCE_FILE: Final = "covariance.csv"
 FOREST_FILE: Final = "forest.svg"
 DERIVED_FILES: Final = (TABLES_FILE, ESTIMATES_FILE, COVARIANCE_FILE, FOREST_FILE)  # must not outlive their history
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "＝", "＋", "－", "＠")
+_FIGURES: Final = re.compile(r"(?:[-≈≥*%()\[\], ]|\d+(?:\.\d+)?(?:e[-+]\d+)?(?![-.\d]))+")  # such as -1.5 (0.9)
+_SIGN: Final = re.compile(r"(?<![\de])-(?=\d)")
 _BYTE_ORDER_MARK: Final = "\ufeff"  # without it, Excel takes UTF-8 for the system's code page
 
 
@@ -30,7 +33,8 @@ def write_csv(tables: Sequence[Table]) -> str:
         if len(tables) > 1:
             rows.append([table.title])
         names = [("name", table.rows)] if table.rows else []
-        columns = [(name, *cells) for name, cells in (*names, *table.text.items(), *table.columns.items())]
+        text = [(name, tuple(map(_typeset_signs, cells))) for name, cells in table.text.items()]
+        columns = [(name, *cells) for name, cells in (*names, *text, *table.columns.items())]
         rows += zip(*columns, strict=True)
     return write_rows(rows)
 
@@ -41,6 +45,11 @@ def write_rows(rows: Iterable[Iterable[CsvCell]]) -> str:
     writer = csv.writer(text, quoting=csv.QUOTE_NONNUMERIC)
     writer.writerows(map(_write_cell, row) for row in rows)
     return _BYTE_ORDER_MARK + text.getvalue()
+
+
+def _typeset_signs(cell: str) -> str:
+    """Write the negative numbers in a cell of figures with a minus sign, since a hyphen would begin a formula."""
+    return _SIGN.sub("−", cell) if _FIGURES.fullmatch(cell) else cell
 
 
 def _write_cell(cell: CsvCell) -> str | float:

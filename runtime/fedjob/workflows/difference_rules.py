@@ -1,4 +1,4 @@
-"""The rules by which a site's data differs so grossly from the others' that it probably has an error.  PURE
+"""The rules by which a site's data differs grossly from the others'. `data_errors` decides whether that is an error.  PURE
 
 Sites are expected to differ, so each rule looks for the trace of an error: another unit changes mean and spread by the
 same factor, and a code for missing values adds spread on one side. A difference must be both large and beyond chance.
@@ -14,10 +14,11 @@ from statistics import median, median_low
 import numpy as np
 
 from ..tensors.tree import Block
-from .profiles import Profile
+from .profiles import NINES, Profile
 
 MISSING, CONSTANT, CODES, PLACEHOLDER = "Missing", "Constant", "Codes", "Placeholder"
 LARGER, SMALLER, SHIFTED, WIDER, NARROWER, REVERSED = "Larger", "Smaller", "Shifted", "Wider", "Narrower", "Reversed"
+OTHER_CONSTANT, SAME_ROWS = "OtherConstant", "SameRows"
 _FEWEST, _MANY = 10, 30  # values: for any comparison, and for one of shares
 _MOST_CODES = 10
 _ERRORS = 3  # standard errors by which a difference must exceed its threshold
@@ -42,7 +43,9 @@ Finding = tuple[str, list[str]]  # kind and sites
 def odd_sites(profiles: Profiles) -> Iterator[Finding]:
     """Yield the sites that differ in a column, by kind. Once a site is found, later rules leave it out."""
     left = dict(sorted(profiles.items()))
-    for rule in (_missing, _constant, _codes, _outlying_piles, _placeholders, _negative, _mirrored, _far_apart):
+    constants = (_constant, _other_constants)
+    placeholders = (_outlying_piles, _placeholders, _negative)
+    for rule in (_missing, _markers, *constants, _codes, *placeholders, _mirrored, _far_apart):
         found = list(rule(left))
         yield from found
         named = {site for _, sites in found for site in sites}
@@ -63,12 +66,12 @@ def can_hide_reversal(profiles: Profiles) -> bool:
 
 def has_two_codes(profiles: Profiles) -> bool:
     """Return whether a column has at most two codes at each site, so that a site can have reversed them."""
-    return all(own.deviation == 0 or _is_binary(own) for own in profiles.values())
+    return all(own.deviation == 0 or is_binary(own) for own in profiles.values())
 
 
 def is_distinctive(profile: Profile) -> bool:
     """Return whether another site is unlikely to have the same values by chance, as it can with a few yes and no."""
-    return profile.deviation > 0 and (profile.count >= _MANY or not _is_binary(profile))
+    return profile.deviation > 0 and (profile.count >= _MANY or not is_binary(profile))
 
 
 def opposed_sites(effects: Mapping[str, Block]) -> tuple[list[str], list[str]]:
@@ -120,8 +123,11 @@ def _combine(z_scores: Sequence[Block]) -> Block:
 
 
 def _is_opposite(z_scores: Block, typical: Block) -> bool:
-    """Return whether a site has a clear association, and its z-scores point against the typical ones."""
-    return _peak(z_scores) >= _CLEAR and _cosine(z_scores, typical) < _OPPOSITE_SIDE
+    """Return whether a site's z-scores point against the typical ones, also in the associations that are clear there."""
+    is_clear = np.abs(z_scores) >= _CLEAR
+    own, usual = z_scores[is_clear], typical[is_clear]
+    contradicts = own @ usual < 0 and _peak(usual) >= _LEANING
+    return bool(contradicts) and _cosine(z_scores, typical) < _OPPOSITE_SIDE
 
 
 def _peak(z_scores: Block) -> float:
@@ -159,6 +165,16 @@ def is_case_mix(site: str, column: Profiles, unremarkable: Sequence[Profiles]) -
     return sum(shifted) >= max(2, len(shifted) / 5)
 
 
+def has_other_population(site: str, columns: Sequence[Profiles]) -> bool:
+    """Return whether a site is far from the others in one of these columns, or shifted in two, as children are."""
+    gaps = []
+    for column in columns:
+        others = _others(site, column)
+        if others and site in column and column[site].deviation >= 0 and not all(map(is_binary, others)):
+            gaps.append(median(measure_gap(column[site], other) for other in others))
+    return any(gap >= 2 for gap in gaps) or sum(gap >= 1 for gap in gaps) >= max(2, len(gaps) / 5)
+
+
 def _others(site: str, column: Profiles) -> list[Profile]:
     return [own for other, own in column.items() if other != site and own.deviation > 0]
 
@@ -169,7 +185,7 @@ def _is_positive(profile: Profile) -> bool:
 
 def _is_shifted(own: Profile, others: Sequence[Profile]) -> bool:
     """Return whether a site's mean is a standard deviation from that of a typical other site."""
-    return bool(others) and own.deviation >= 0 and median(_gap(own, other) for other in others) >= 1
+    return bool(others) and own.deviation >= 0 and median(measure_gap(own, other) for other in others) >= 1
 
 
 def _missing(profiles: Profiles) -> Iterator[Finding]:
@@ -180,6 +196,28 @@ def _missing(profiles: Profiles) -> Iterator[Finding]:
     filled = [own.count / (own.count + own.missing) for own in profiles.values() if own.count >= _FEWEST]
     if filled and (sites := [site for site in empty if median(filled) * profiles[site].missing >= _MANY]):
         yield MISSING, sites
+
+
+def _markers(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites that have seen a marker for missing values. If most sites have 0 or -1, it may be a real value."""
+    marked = {site: own.marker for site, own in profiles.items() if own.marker is not None}
+    unmarked = [own for site, own in profiles.items() if site not in marked and own.deviation > 0]
+    is_unusual = len(marked) <= len(unmarked) and all(own.mean > 3 * own.deviation for own in unmarked)
+    if sites := [site for site, marker in marked.items() if abs(marker) in NINES or is_unusual]:
+        yield PLACEHOLDER, sites
+
+
+def _other_constants(profiles: Profiles) -> Iterator[Finding]:
+    """Find sites with another value than the usual one, in a column that is constant within each site."""
+    values = {site: own.mean for site, own in profiles.items() if own.deviation == 0 and not math.isnan(own.mean)}
+    if not values or any(own.deviation > 0 for own in profiles.values()):
+        return
+    if max(values.values()) - min(values.values()) < _MOST_CODES and all(value % 1 == 0 for value in values.values()):
+        return  # classes, years or the sites' own numbers
+    usual = median_low(values.values())
+    low, high = sorted((usual / 2, usual * 2))
+    if sites := [site for site, value in values.items() if not low <= value <= high]:
+        yield OTHER_CONSTANT, sites
 
 
 def _constant(profiles: Profiles) -> Iterator[Finding]:
@@ -224,7 +262,7 @@ def _codes(profiles: Profiles) -> Iterator[Finding]:
     if by_range:
         low, high = max(by_range, key=lambda ends: (len(by_range[ends]), -abs(ends[0])))
         sites = sorted(by_range.get((low - 1, high - 1), []) + by_range.get((low + 1, high + 1), []))
-        has_more_codes = any(own.deviation > 0 and not own.ends and not _is_binary(own) for own in profiles.values())
+        has_more_codes = any(own.deviation > 0 and not own.ends and not is_binary(own) for own in profiles.values())
         if sites and len(by_range) <= 3 and not has_more_codes:
             yield CODES, sites
 
@@ -236,10 +274,10 @@ def _code_range(profile: Profile) -> tuple[float, float] | None:
         are_known = low.share * profile.count >= _FEWEST and high.share > 0
         are_codes = low.value % 1 == high.value % 1 == 0 and 0 < high.value - low.value < _MOST_CODES
         return (low.value, high.value) if are_known and are_codes else None
-    return (math.floor(profile.mean), math.floor(profile.mean) + 1) if _is_binary(profile) else None
+    return (math.floor(profile.mean), math.floor(profile.mean) + 1) if is_binary(profile) else None
 
 
-def _is_binary(profile: Profile) -> bool:
+def is_binary(profile: Profile) -> bool:
     """Return whether a column has the moments of two adjacent whole numbers, as a sample or as a population."""
     share, variance = profile.mean % 1, profile.deviation**2
     variances = variance, variance * (1 - 1 / max(profile.count, 1))
@@ -280,7 +318,7 @@ def _is_outlying(profile: Profile, side: int, others: Sequence[Profile], holders
 
 def _placeholders(profiles: Profiles) -> Iterator[Finding]:
     """Find sites whose moments are those of the usual values mixed with 0, or with something lower still."""
-    varying = {site: own for site, own in profiles.items() if own.deviation > 0 and not _is_binary(own)}
+    varying = {site: own for site, own in profiles.items() if own.deviation > 0 and not is_binary(own)}
     if len(varying) < 2:
         return
     middle = median_low(own.deviation for own in varying.values())
@@ -295,7 +333,7 @@ def _placeholders(profiles: Profiles) -> Iterator[Finding]:
 def _low_code(own: Profile, usual: Profile) -> float | None:
     """Return roughly the value whose addition makes the usual column into a site's; None unless it is 0 or lower."""
     drop, widening = usual.mean - own.mean, own.deviation / usual.deviation
-    if not usual.mean > 0 or math.log(widening / 1.1) < _ERRORS * _spread_error(own, usual):
+    if not usual.mean > 0 or math.log(widening / 1.1) < _ERRORS * measure_spread_error(own, usual):
         return None
     if drop >= usual.deviation / 4:
         distance = (own.deviation**2 - usual.deviation**2 + drop**2) / drop + usual.deviation**2 / usual.mean
@@ -351,7 +389,7 @@ def _mirrored(profiles: Profiles) -> Iterator[Finding]:
 
 def _measure_higher_code(profiles: Profiles) -> dict[str, float]:
     """Return the share of the higher code at each site that has two codes and enough values to compare shares."""
-    return {site: own.mean % 1 for site, own in profiles.items() if _is_binary(own) and own.count >= _MANY}
+    return {site: own.mean % 1 for site, own in profiles.items() if is_binary(own) and own.count >= _MANY}
 
 
 def _divide_by_rarer_code(shares: Mapping[str, float]) -> tuple[list[str], list[str]]:
@@ -407,15 +445,17 @@ def _is_nearly_constant(profile: Profile) -> bool:
 
 def _contrast(own: Profile, usual: Profile, errors: float) -> str:
     """Return the kind of a gross difference between two columns, or "". errors: see `_ERRORS`."""
-    if _is_binary(own) and _is_binary(usual) and math.floor(own.mean) == math.floor(usual.mean):
+    if is_binary(own) and is_binary(usual) and math.floor(own.mean) == math.floor(usual.mean):
         return ""
     if _is_rescaled(own, usual, errors):
         return LARGER if own.mean / usual.mean > 1 else SMALLER
-    chance = math.exp(errors * _spread_error(own, usual))  # the factor by which it can change a ratio of deviations
-    if _gap(own, usual) >= 5 * math.sqrt(chance):
+    chance = math.exp(
+        errors * measure_spread_error(own, usual)
+    )  # the factor by which it can change a ratio of deviations
+    if measure_gap(own, usual) >= 5 * math.sqrt(chance):
         return SHIFTED
     narrow, wide = sorted((own, usual), key=lambda each: each.deviation)
-    if _is_binary(narrow) and narrow.count >= _MANY and wide.deviation >= 0.6 * chance:  # two codes have at most 0.5
+    if is_binary(narrow) and narrow.count >= _MANY and wide.deviation >= 0.6 * chance:  # two codes have at most 0.5
         return CODES
     if wide.deviation / narrow.deviation >= _widest(narrow, wide) * chance:
         return WIDER if wide is own else NARROWER
@@ -434,13 +474,13 @@ def _is_rescaled(a: Profile, b: Profile, errors: float) -> bool:
         nonzero = (1 - a.ends[0].share) / (1 - b.ends[0].share)
         factor = math.exp(min(abs(log_ratio), abs(log_ratio - math.log(nonzero))))
     certain = factor / math.exp(min(errors * variation * math.sqrt(1 / a.count + 1 / b.count), 100))
-    if _gap(a, b) >= 2 and followed >= 0.5 and factor >= 1.8 and certain >= 1.5:
+    if measure_gap(a, b) >= 2 and followed >= 0.5 and factor >= 1.8 and certain >= 1.5:
         return True
     least = 4 if variation <= 2 else 15  # the mean of a long tail is erratic
     return followed >= 0.7 and factor >= least and certain >= least / 2
 
 
-def _gap(a: Profile, b: Profile) -> float:
+def measure_gap(a: Profile, b: Profile) -> float:
     """Return the distance between two means, in standard deviations."""
     return abs(a.mean - b.mean) / math.sqrt((a.deviation**2 + b.deviation**2) / 2)
 
@@ -453,7 +493,7 @@ def _widest(narrow: Profile, wide: Profile) -> float:
     return 30 if has_long_tail else 8
 
 
-def _spread_error(a: Profile, b: Profile) -> float:
+def measure_spread_error(a: Profile, b: Profile) -> float:
     """Return the standard error of the logarithm of a ratio of standard deviations, for normal values."""
     return math.sqrt(1 / (2 * a.count) + 1 / (2 * b.count))
 

@@ -9,6 +9,7 @@ from numpy.typing import ArrayLike
 
 __all__ = ["End", "Profile", "from_counts"]
 
+NINES = (9, 99, 999, 9999, 99_999, 999_999)  # with either sign, the customary markers for missing values
 _TAIL = 0.01  # of the values at each end, which count as the next value inward
 _STRAY_ROWS, _STRAY_SHARE = 15, 0.02
 _SMALLEST = 1e-60
@@ -31,7 +32,8 @@ class Profile:
     missing: number of further rows, which have no value. varied: a lower bound on the share of the values that differ
     from the most frequent one. ends: the lowest and the highest value, if known. stray: the lower bound of a group of
     values that a gap parts from all others, with their share. least_negative, most_negative: bounds on the number of
-    values below 0.
+    values below 0. marker: a frequent value, such as 0 or -999, that lies far from all others and may stand for
+    missing ones.
     """
 
     count: int
@@ -43,6 +45,7 @@ class Profile:
     stray: End | None = None
     least_negative: int = 0
     most_negative: int | None = None
+    marker: float | None = None
 
     def __post_init__(self) -> None:
         """Replace moments so small that their squares and ratios would leave the range of a float."""

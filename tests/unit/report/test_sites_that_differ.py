@@ -24,7 +24,7 @@ def test_the_table_has_the_differences_of_all_rounds(tmp_path):
     unit = Difference("<chol>", "Smaller", (third,), "check the unit")
     label = Difference("label", "Reversed", (second,), "check the codes")
     outcome = outcome_with(tmp_path, Comparison((unit,)), None, Comparison((unit, label)))
-    assert grid(outcome).rows == {second: ["", "reversed"], third: ["much smaller", ""], first: ["", ""]}
+    assert grid(outcome).rows == {second: ["", "opposite"], third: ["much smaller", ""], first: ["", ""]}
     page = render(outcome)
     assert "<th>&lt;chol&gt;</th>" in page
     assert (page.count("Round 1: check the unit"), page.count("Round 3: check the")) == (1, 1)

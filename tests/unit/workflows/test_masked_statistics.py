@@ -20,7 +20,7 @@ from fedjob.tabular.sums.cohort import Cohort, Query
 from fedjob.tabular.sums.member import Member, serve
 from fedjob.tabular.sums.tasks import SUM
 from harness import statistics_jobs
-from harness.statistics_jobs import assert_equals_pandas, read_table, run
+from harness.statistics_jobs import SITES_MAY_DIFFER, assert_equals_pandas, read_table, run
 
 PLAIN = {"features": [{"name": "x"}]}
 TABLE = {
@@ -39,7 +39,7 @@ POOLED = pd.concat(SITES.values())
 
 
 def describe(*columns):
-    result = run(PLAIN, {f"s{at}": {"x": values} for at, values in enumerate(columns)})
+    result = run(PLAIN, {f"s{at}": {"x": values} for at, values in enumerate(columns)}, accept=SITES_MAY_DIFFER)
     return result.history[0].details.statistics[0]
 
 
@@ -102,9 +102,9 @@ def test_a_site_with_a_higher_threshold_declines():
 
 
 @pytest.mark.parametrize("masks", [True, False])
-def test_the_same_rows_cause_a_warning_unless_chance_explains_them(masks):
-    [warning] = run(PLAIN, dict.fromkeys("abc", draw(40)), masks=masks).warnings
-    assert "have the same rows" in warning.message
+def test_the_same_rows_fail_the_job_unless_chance_explains_them(masks):
+    with pytest.raises(JobFailed, match=r"SitesDiffer.*have the same rows"):
+        run(PLAIN, dict.fromkeys("abc", draw(40)), masks=masks)
     assert not run(PLAIN, {site: {"x": [0, 100] * 20} for site in "abc"}, masks=masks).warnings
 
 
@@ -118,7 +118,7 @@ def test_quartiles_equal_numpys_for_any_signs_sizes_and_ties(size):
         return [ranks.count_parts(keys, level, prefix) for keys, own in asked for prefix in own]
 
     expected = np.quantile(samples, [0.25, 0.5, 0.75], axis=1).T
-    assert ranks.find_quartiles(count, [size] * len(samples)) == expected.tolist()
+    assert ranks.find_quantiles(count, [size] * len(samples), [(0.25, 0.5, 0.75)] * len(samples)) == expected.tolist()
 
 
 @pytest.mark.security

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sklearn import datasets
 
 import fedjob
-from fedjob import api, testing
+from fedjob import JobFailed, api, testing
 from fedjob.tabular.boosted_trees import cuts
 from fedjob.tabular.boosted_trees.server import differences as boosting_differences
 from fedjob.tabular.statistics import summaries
@@ -18,6 +18,7 @@ from fedjob.tabular.statistics.site import Summarizer
 from fedjob.telemetry.records import to_json
 from fedjob.workflows import difference_rules, site_differences
 from fedjob.workflows.profiles import Profile, from_counts, with_histogram
+from harness.statistics_jobs import SITES_MAY_DIFFER
 
 # A site's values, from a generator, their number, and how unusual the site's patients are, in standard deviations.
 COLUMNS = {
@@ -65,12 +66,12 @@ def draw(column, sizes, seed=0):
     return {f"s{at}": COLUMNS[column](random, int(size), random.normal()) for at, size in enumerate(sizes)}
 
 
-def statistics(tables, rounds=2):
+def statistics(tables, rounds=2, accept=SITES_MAY_DIFFER):
     """Return the result of federated statistics. tables: by site."""
     features = [{"name": name} for name in next(iter(tables.values()))]
     job = api.Statistics.model_validate({"rounds": rounds, "options": {"features": features}})
     clients = {site: Summarizer(job.model_dump(by_alias=True), own) for site, own in tables.items()}
-    return testing.run(job, {}, clients)
+    return testing.run(job, {}, clients, accept=accept)
 
 
 def from_summaries(columns):
@@ -201,9 +202,9 @@ def hospitals():
 
 
 @pytest.mark.parametrize("rounds", [1, 2])
-def test_statistics_warn_once_with_site_and_column(rounds):
+def test_statistics_fail_with_site_and_column(rounds):
     tables = hospitals()
-    assert "SitesDiffer" not in [each.reason for each in statistics(tables, rounds).warnings]
+    assert not statistics(tables, rounds, accept=()).warnings
     own = tables["s1"]
     tables["s1"] = own.assign(
         age=every(20, -999)(own.age), cholesterol=own.cholesterol / 38.67, weight=np.nan, died=own.died + 1
@@ -216,9 +217,11 @@ def test_statistics_warn_once_with_site_and_column(rounds):
         ("weight", "Missing", ("s1",)),
         ("died", "Codes", ("s1",)),
     ]
-    warned = [each.message for each in result.warnings if each.reason == "SitesDiffer"]
-    assert warned == [each.message for each in found]
-    assert warned[1] == "'cholesterol' has much smaller values at s1, unlike at the other sites; check the unit"
+    assert [each.distorts for each in found] == [True, True, False, True]
+    assert found[1].message == "'cholesterol' has another unit at s1, unlike at the other sites"
+    assert not result.warnings
+    with pytest.raises(JobFailed, match=r"'age' has the value -999.*{reason: SitesDiffer, site: s1, column: died}"):
+        statistics(tables, rounds, accept=())
 
 
 def named_by_statistics(columns, rounds=2):
@@ -254,15 +257,20 @@ def test_a_constant_near_the_mean_of_smaller_sites_is_named(rounds):
         ([-12, 4, 4], "a", "at a, unlike at the other sites"),
         ([-12, 4, 2, 2, 0], "a", "at a, unlike at the other sites"),
         ([12, -5, 2], "b", "at b, unlike at the other sites"),
-        ([-12, 4], "ab", "either at a or at b"),
-        ([-12, 5, 5, -2, 0], "abcd", "either at a, d or at b, c"),
+        ([-12, 4], "ab", "at a, unlike at b"),
+        ([-12, 5, 5, -2, 0], "abcd", "at a, d, unlike at b, c"),
     ],
 )
 def test_of_opposite_effects_the_minority_is_named_or_else_both_sides(z, sites, where):
     effects = {site: np.array([own]) for site, own in zip("abcde", z, strict=False)}
     (found,) = site_differences.compare_effects("x", effects)
     assert found.sites == tuple(sites)
-    assert found.message == f"'x' appears to be reversed {where}; check what each code means"
+    assert found.message == f"'x' is related to other columns in the opposite way {where}"
+
+
+def test_a_site_whose_only_clear_association_agrees_is_not_opposite():
+    z_scores = {"a": [1.0, 3.7], "b": [-9.0, 0.4], "c": [-8.0, 0.2]}
+    assert not site_differences.compare_effects("x", {site: np.array(own) for site, own in z_scores.items()})
 
 
 def test_small_sites_reveal_an_opposite_one_together():
@@ -292,16 +300,19 @@ def test_sites_with_one_class_each_raise_no_alarm_but_another_unit_still_does():
 def test_a_site_below_its_minimum_count_is_not_compared():
     columns = draw("age", (400, 400, 9))
     result = statistics({site: {"x": own * (12 if site == "s2" else 1)} for site, own in columns.items()})
-    assert [each.reason for each in result.warnings] == ["PartialStatistics"]
+    details = result.history[-1].details
+    assert [each.site for each in details.statistics[0].left_out] == ["s2"]
+    assert not result.warnings
+    assert not details.comparison.differences
 
 
-def test_many_differences_give_few_warnings():
+def test_many_errors_of_a_site_need_one_acceptance():
     columns = draw("age", (100, 100, 100))
     tables = {site: {f"x{at}": own * (12 if site == "s2" else 1) for at in range(64)} for site, own in columns.items()}
     result = statistics(tables)
     assert len(result.history[-1].details.comparison.differences) == 64
-    assert len(result.warnings) == 6
-    assert result.warnings[-1].message.startswith("59 more differences at s2, in 'x5', 'x6'")
+    with pytest.raises(JobFailed, match=r"and 63 more.*\[{reason: SitesDiffer, site: s2}\]"):
+        statistics(tables, accept=())
     json.dumps(to_json(result.history[-1]), allow_nan=False)
 
 

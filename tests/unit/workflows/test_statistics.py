@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import statistics
 from collections.abc import Mapping
 from dataclasses import replace
@@ -15,6 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fedjob import FLModel, JobFailed, LocalProtocolError, api, testing
+from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
 from fedjob.errors import RemoteProtocolError
 from fedjob.jobfile import JobFileError, validate
@@ -24,6 +26,7 @@ from fedjob.tabular.statistics import summaries
 from fedjob.tabular.statistics.site import Summarizer
 from fedjob.telemetry import coverage
 from fedjob.telemetry.records import Moments
+from harness.statistics_jobs import SITES_MAY_DIFFER
 
 RANDOM = np.random.default_rng(0)
 DATA = {"a": RANDOM.normal(0, 1, 300), "b": RANDOM.normal(2, 3, 500), "c": RANDOM.normal(-1, 2, 200)}
@@ -45,8 +48,8 @@ def run(workflow: Statistics, data: Mapping[str, Any], **more: Any) -> testing.R
     return testing.run(workflow, {}, clients, **more)
 
 
-def found(workflow: Statistics, data: Mapping[str, Any]) -> Any:
-    return run(workflow, data).history[-1].details.statistics[0]
+def found(workflow: Statistics, data: Mapping[str, Any], **more: Any) -> Any:
+    return run(workflow, data, **more).history[-1].details.statistics[0]
 
 
 @pytest.mark.parametrize(("offset", "error"), [(0.0, 1e-15), (1e9, 1e-7)])
@@ -69,11 +72,10 @@ def test_law_without_small_cells_the_histogram_is_that_of_the_pooled_data_and_qu
     assert h.quantiles == pytest.approx(exact, abs=h.edges[1] - h.edges[0])
 
 
-def test_law_quantiles_interpolate_within_the_range_and_are_unknown_outside() -> None:
+def test_law_the_bins_bound_the_quantiles() -> None:
     workflow = job(features=RANGED, bins=2, quantiles=[0.2, 0.3125, 0.625, 0.9])
     h = found(workflow, {"a": [-1, 0.5, 4, 5] * 4}).histogram
     assert (h.edges, h.counts, h.below, h.above, h.suppressed) == ((0, 2, 4), (4, 4), 4, 4, 0)
-    assert h.quantiles == {"0.2": None, "0.3125": 0.5, "0.625": 3.0, "0.9": None}
     assert h.quantile_bounds == {"0.2": (None, 0), "0.3125": (0, 2), "0.625": (2, 4), "0.9": (4, None)}
 
 
@@ -138,7 +140,7 @@ def test_law_each_figure_names_the_sites_and_rows_that_it_lacks() -> None:
         honest = site(workflow, DATA["b"])
         return lambda task: honest(task) if task.current_round == number else FLModel(metrics={}, meta={"rows": []})
 
-    whole = {name: [*DATA["a"], *[None] * 7] for name in "ab"}
+    whole = {name: [*DATA[name], *[None] * 7] for name in "ac"}
     result = found(workflow, {**whole, "early": in_round(0), "late": in_round(1)})
     assert [each.site for each in (*result.left_out, *result.histogram.left_out)] == ["late", "early"]
     histogram, means = statistics_charts([result])
@@ -151,7 +153,7 @@ def test_law_only_values_of_one_unit_are_pooled() -> None:
     stays = np.arange(1, 20).astype("m8[D]")
     same = found(job(), {"a": stays.astype("m8[s]"), "b": stays.astype("m8[us]"), "c": []})
     assert (same.unit, same.overall.count, same.overall.mean) == ("days", 38, 10)
-    mixed = found(job(), {"a": stays + np.datetime64("2020-01-01"), "b": range(19)})
+    mixed = found(job(), {"a": stays + np.datetime64("2020-01-01"), "b": range(19)}, accept=SITES_MAY_DIFFER)
     assert (mixed.overall, sum(mixed.histogram.counts), mixed.histogram.quantiles["0.5"]) == (None, 0, None)
     assert [each.reason for each in (*mixed.left_out, *mixed.histogram.left_out)] == ["UnitsDiffer"] * 4
 
@@ -163,6 +165,8 @@ def test_law_only_values_of_one_unit_are_pooled() -> None:
         None,
         [],
         *([{key: value}] for key, value in {"unit": "<b>", "withheld": [], "missing": -1, "traits": [[]]}.items()),
+        *([{"grid": grid}] for grid in (7, [1, 2], [3, 2, 1], [0, 1, "2"], [0, 1, 1e19])),
+        *([{"marker": marker}] for marker in (0, [], "7")),
         *([{"step": 3, "marks": marks}] for marks in (7, [9], [2, 1], [0], [1.5], [10**400])),
     ],
 )
@@ -266,10 +270,14 @@ def test_a_round_may_close_at_the_quorum() -> None:
     assert len(found(job().model_copy(update={"quorum": 2, "close": "Quorum"}), DATA).sites) == 2
 
 
-def test_the_largest_summary_fits_in_a_header() -> None:
+@pytest.mark.parametrize(("features", "bins"), [(64, 64), (64, 16), (40, 64)])
+def test_the_largest_summary_fits_in_a_header(features: int, bins: int) -> None:
     remarks = {"unit": summaries.INSTANT, "traits": summaries.TRAITS, "step": 10**6, "marks": [65]}
-    meta = {"rows": [[10**9] * 67] * 64, "remarks": [remarks] * 64}
+    row = [10**9] * (bins + 3)
+    _, said = summaries.add_grid((row, summaries.Remarks()), DATA["b"].repeat(9) * -1e-100, 3, features)
+    meta = {"rows": [row] * features, "remarks": [remarks | {"grid": said.grid}] * features}
     assert isinstance(read_header(Header(meta=meta).to_json()), Header)
+    assert len(json.dumps(meta, separators=(",", ":"))) < ANSWER_TEXT.value
 
 
 def test_a_site_sends_only_the_one_histogram_that_its_job_has() -> None:

@@ -13,7 +13,7 @@ import pytest
 from pydantic import ValidationError
 from rich.console import Console
 
-from fedjob import FLModel, testing
+from fedjob import FLModel, JobFailed, testing
 from fedjob.api.limits import ANSWER_TEXT
 from fedjob.api.v1alpha1.workflows.statistics import Statistics
 from fedjob.results.report.page import render
@@ -23,6 +23,7 @@ from fedjob.tabular.statistics.site import Summarizer
 from fedjob.tabular.statistics.table_one import answer, suppression
 from fedjob.telemetry.records import Status, Table, append, write_status
 from fedjob.telemetry.table_csv import write_csv
+from harness.statistics_jobs import SITES_MAY_DIFFER
 
 SMOKING = ["never", "former", "current", "unused"]
 FEATURES = [{"name": "age"}, {"name": "smoking", "categories": SMOKING}, {"name": "male", "categories": ["0", "1"]}]
@@ -180,28 +181,33 @@ def test_absent_columns_rows_without_a_group_and_small_sites_are_reported():
     numbers, text = read_table(result)
     assert text.Overall["n"] == "698*"
     assert numbers["Overall: n"]["smoking, missing (%)"] == 400 + ungrouped.smoking[2:].isna().sum()
-    messages = [each.message for each in result.warnings]
-    assert "Table 1 is without c: too few rows with a value of 'arm'" in messages
-    assert "Rows without a value of 'arm' are left out: a few at b" in messages
-    assert sum("has no values" in message for message in messages) == 1
+    details = result.history[0].details
+    assert "No rows of c are included. Rows without a value of 'arm' are left out: a few at b" in details.tables[0].note
+    assert sum("has no values" in each.message for each in details.comparison.differences) == 1
+    assert not result.warnings
 
 
-def test_a_category_that_a_site_has_read_as_missing_causes_a_warning():
-    file = "pain\n" + "None\nMild\n" * 10
+def test_a_category_that_a_site_has_read_as_missing_fails_the_job():
+    file = "pain\n" + "None\nMild\n" * 40
     sites = {
         "a": pd.read_csv(io.StringIO(file)),
         "b": {"pain": ["None", "Mild", None] * 10},
         "c": {"pain": ["Mild"] * 10},
         "d": {"pain": ["None", None, *["Mild"] * 10]},
     }
-    [warning] = run(job(features=[{"name": "pain", "categories": ["None", "Mild"]}]), sites).warnings
-    assert warning.message.startswith("'pain' has missing values but no 'None' at a;")
+    workflow = job(features=[{"name": "pain", "categories": ["None", "Mild"]}])
+    for names in ("abcd", "a"):
+        with pytest.raises(JobFailed, match=r"no 'None' at a;.*\[{reason: SitesDiffer, site: a, column: pain}\]"):
+            run(workflow, {name: sites[name] for name in names})
+    assert not run(workflow, sites | {"a": sites["a"][:12]}).warnings  # so few rows may lack it by chance
 
 
 def test_no_mean_is_pooled_over_different_units_or_without_a_rare_value():
     days = np.arange(20).astype("m8[D]")
     sites = {"a": {"stay": days, "rare": [1] + [0] * 19}, "b": {"stay": range(20), "rare": [0, 1] * 10}}
-    _, text = read_table(run(job(features=[{"name": "stay"}, {"name": "rare"}], tableOne=True), sites))
+    _, text = read_table(
+        run(job(features=[{"name": "stay"}, {"name": "rare"}], tableOne=True), sites, accept=SITES_MAY_DIFFER)
+    )
     assert text.loc["stay, mean (SD)"].tolist() == ["units differ"] * 3 + [""]
     assert text.loc["rare, mean (SD)"].tolist() == ["suppressed", "suppressed", "0.500 (0.513)", "suppressed"]
 
@@ -329,8 +335,25 @@ def test_terminal_report_and_csv_show_every_cell_as_text(tmp_path):
     assert "=&lt;b&gt;, mean (SD)" in render(outcome)
 
     saved = pd.read_csv(io.StringIO(write_csv(outcome.tables)), index_col=0)
-    assert saved.Overall["x, mean (SD)"] == "'" + text.Overall["x, mean (SD)"]
+    assert saved.Overall["x, mean (SD)"] == text.Overall["x, mean (SD)"].replace("-", "−")
     assert saved["Overall: mean"]["'=<b>, mean (SD)"] == pytest.approx(pd.concat(SITES.values()).age.mean())
+
+
+@pytest.mark.parametrize(
+    ("cell", "saved"),
+    [
+        ("-1,469.5 (1.000)*", "−1,469.5 (1.000)*"),
+        ("≈-2.0 [-3.1, -1.2e-05]", "≈−2.0 [−3.1, −1.2e-05]"),
+        ("2020-01-31", "2020-01-31"),
+        ("-1-1", "'-1-1"),
+        ("-2+3", "'-2+3"),
+        ("-1+cmd|' /C calc'!A0", "'-1+cmd|' /C calc'!A0"),
+        ("-(1)", "'-(1)"),
+    ],
+)
+def test_negative_figures_get_a_minus_sign_and_formulas_an_apostrophe(cell, saved):
+    text = write_csv([Table("t", {"n": (1,)}, ("-1",), text={"Overall": (cell,)})])
+    assert list(csv.reader(io.StringIO(text)))[1] == ["'-1", saved, "1.0"]
 
 
 def test_a_spreadsheet_gets_no_formula_for_an_infinite_number():
@@ -365,7 +388,9 @@ def graded(*counts):
 
 
 def compare_grades(categories, **sites):
-    return run(job(features=[{"name": "grade", "categories": list(range(categories))}]), sites).history[0]
+    return run(
+        job(features=[{"name": "grade", "categories": list(range(categories))}]), sites, accept=SITES_MAY_DIFFER
+    ).history[0]
 
 
 def test_two_swapped_categories_of_three_are_named():

@@ -70,8 +70,8 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     ),
     # Statistics, regression and trees
     "SitesDiffer": DefectKind(
-        "The values of a column at one site distort the result.",
-        "Check that site's units, codes and missing-value markers.",
+        "A site's units, codes or markers for missing values distort the result, or sites have the same rows.",
+        "Check that site's file, units, codes and missing-value markers.",
         subject="column",
     ),
     # Privacy

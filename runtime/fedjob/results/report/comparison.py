@@ -164,8 +164,10 @@ class Comparison:
     def cautions(self) -> list[str]:
         """Return a sentence for each reason why the runs' values may not be alike."""
         found = [*self._unfinished(), *self._lacking_sites(), *self._unlike_models(), *self._unlike_data()]
-        if differing := [run.label for run in self.runs if run.outcome.differences]:
-            found.append(f"Some sites differ grossly or have the same rows; see the report of {names_text(differing)}.")
+        if differing := [run.label for run in self.runs if any(each.distorts for each in run.outcome.differences)]:
+            found.append(
+                f"A site's data distorts a result, which its job accepts; see the report of {names_text(differing)}."
+            )
         if self.averaged_fields:
             found += grouping.describe_doubts(self.groups)
         return [*found, *gain.describe_doubts(self.gains, self.groups)]

@@ -6,8 +6,11 @@ from fedjob.base.text.formatting import names_text, plural
 from fedjob.results.report.summary import Outcome
 
 _COLUMNS, _SITES = 12, 20  # of the table; sites without a difference fill it up
+_SENTENCES = 5
 _WORDS = {
     "Missing": "no values",
+    "OtherConstant": "other constant",
+    "Reversed": "opposite",
     "Codes": "other codes",
     "Placeholder": "outlying values",
     "Larger": "much larger",
@@ -42,11 +45,17 @@ def describe_comparison(outcome: Outcome) -> list[str]:
         what = names_text([repr(column) for column in comparison.columns], _COLUMNS)
         if comparison.sites:
             what += f" at {names_text(comparison.sites, _SITES)}"
-        found = plural(len(outcome.differences), "problem") if outcome.differences else "no gross difference"
+        found = plural(len(outcome.differences), "gross difference") if outcome.differences else "no gross difference"
         sentences.append(f"The comparison of {what} found {found}.")
     elif not outcome.differences and not comparison.skipped:
         sentences.append(_UNKNOWN_COVERAGE)
     return [*sentences, *filter(None, (comparison.skipped, comparison.gaps))]
+
+
+def describe_differences(outcome: Outcome) -> list[str]:
+    """Return a sentence for each of the first differences between the sites. The report lists all."""
+    shown = list(outcome.differences)[:_SENTENCES]
+    return [f"{each.message}{' (accepted defect)' if each.distorts else ''}." for each in shown]
 
 
 def grid(outcome: Outcome) -> Grid:

@@ -21,7 +21,7 @@ from fedjob.base.screen import Harmless
 from fedjob.base.text.formatting import count_text, metric_text, name_text, names_text, plural
 from fedjob.results.report import matrix
 from fedjob.results.report.estimates import tabulate_estimates
-from fedjob.results.report.site_differences import describe_comparison
+from fedjob.results.report.site_differences import describe_comparison, describe_differences
 from fedjob.results.report.statistics import quantile_text, title
 from fedjob.results.report.summary import Outcome, SiteOutcome
 from fedjob.results.report.tables import cells as table_cells
@@ -69,7 +69,8 @@ class Summary:
         for published in self.outcome.shown_tables:
             yield from map(Harmless, _published(published, options.max_width))
         if self.outcome.is_analysis:
-            yield from (Harmless(Text(line, style="dim")) for line in describe_comparison(self.outcome))
+            compared = [*describe_comparison(self.outcome), *describe_differences(self.outcome)]
+            yield from (Harmless(Text(line, style="dim")) for line in compared)
 
 
 def tables(outcome: Outcome, width: int) -> list[Table]:

@@ -6,8 +6,10 @@ import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from statistics import mode
 from typing import Final
 
+from ...api.defects import Defect
 from ...api.v1alpha1.workflows.statistics import StatisticsOptions
 from ...telemetry.records import Comparison, Difference, FeatureStatistics
 from ...workflows import site_differences
@@ -25,7 +27,7 @@ _NO_CHANCE: Final = 1e-6  # far below any plausible coincidence, since features 
 def compare_sites(
     peers: ServerPeers, features: Sequence[FeatureStatistics], s: State, binned: State, options: StatisticsOptions
 ) -> Comparison:
-    """Warn of sites that differ grossly or have the same rows. s, binned: the results of the two rounds."""
+    """Return how the sites differ. s, binned: the results of the two rounds. Raises JobFailed (SitesDiffer)."""
     columns: dict[str, dict[str, Profile]] = defaultdict(dict)
     for feature in features:
         columns[feature.name] = _profile_numbers(feature, s, binned, options.min_count)
@@ -38,6 +40,18 @@ def compare_sites(
         if each and each.categories:
             further += comparison.find_swaps(each.name, each.categories, columns)
     return comparison.publish(peers, columns, list(tables), further)
+
+
+def find_unlike_types(features: Sequence[FeatureStatistics], s: State) -> Iterator[Defect]:
+    """Yield a defect for each site that has another type than most in a column, such as dates for numbers."""
+    for feature in features:
+        unpooled = {each.site for each in feature.left_out if each.reason == summaries.UNITS_DIFFER}
+        units = {site: remarks.unit for site, (_, remarks) in s.select(feature.name).items() if site in unpooled}
+        usual = mode(units.values()) if units else ""
+        for site, unit in units.items():
+            if unit != usual:
+                what = f"{feature.name!r} has {unit or 'plain numbers'} at {site}"
+                yield Defect("SitesDiffer", f"{what}, but {usual or 'plain numbers'} elsewhere", site, (feature.name,))
 
 
 def _find_empty_columns(tables: Mapping[str, Answer], options: StatisticsOptions) -> Iterator[Difference]:
@@ -55,7 +69,8 @@ def _profile_numbers(feature: FeatureStatistics, s: State, binned: State, min_co
     for site, ((count, _, _), remarks) in s.select(feature.name).items():
         if own := feature.sites.get(site):
             varied = min_count / count if own.variance else 0  # with fewer, the site withholds its moments
-            found[site] = Profile(count, own.mean, math.sqrt(own.variance), remarks.missing, varied)
+            marker = float(remarks.marker) if remarks.marker else None
+            found[site] = Profile(count, own.mean, math.sqrt(own.variance), remarks.missing, varied, marker=marker)
             if feature.histogram and site in histograms:
                 row, of_row = histograms[site]
                 found[site] = with_histogram(found[site], feature.histogram.edges, row)

@@ -51,19 +51,16 @@ def pool(
 
     total: to which its counts add up. min_count: the highest threshold of a site, if above the job's.
     """
+    threshold = max(min_count, options.min_count)
     cells = [sum(row[at] for row, _ in counted) for at in range(options.bins + 2)]
     # Missing values must hide among suppressed ones, or they would be all that the bins leave of the rows.
-    while total.is_bound and any(cells) and total.value - sum(cells) < max(min_count, options.min_count):
+    while total.is_bound and any(cells) and total.value - sum(cells) < threshold:
         cells[np.flatnonzero(cells)[-1]] = 0
 
     edges = tuple(np.linspace(*ends, options.bins + 1).tolist())
-    estimates: dict[str, float | None] = {str(q): None for q in options.quantiles}
-    bounds: dict[str, tuple[float | None, ...]] = {str(q): (None, None) for q in options.quantiles}
-    if counted:
-        least, most = np.sum([summaries.counts_up_to(*each) for each in counted], axis=0)
-        traits = set.intersection(*(set(remarks.traits) for _, remarks in counted))
-        for q in options.quantiles:
-            estimates[str(q)] = quantiles.estimate(edges, least, most, q, traits, is_coarse=total.is_bound)
-            bounds[str(q)] = tuple(x if math.isfinite(x) else None for x in quantiles.bounds(edges, least, most, q))
+    estimated = quantiles.estimate(counted, edges, options.quantiles, threshold)
+    estimates = {str(q): value for q, value in estimated.items()}
+    located = quantiles.locate(counted, edges, options.quantiles)
+    bounds = {str(q): tuple(x if math.isfinite(x) else None for x in own) for q, own in located.items()}
     below, *counts, above = cells
     return Histogram(edges, tuple(counts), below, above, total.value - sum(cells), estimates, bounds, left_out)

@@ -1,14 +1,29 @@
-"""Quantiles from the sites' histograms: bounds that hold wherever the suppressed values are, and an estimate.  PURE"""
+"""The quantiles of a feature: bounds from the sites' histograms, and estimates from their grids.  PURE"""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
 
 import numpy as np
 
+from ...telemetry.records import Histogram
 from ...tensors.tree import Block
-from .summaries import AT_MOST_ONE, NOT_NEGATIVE, WHOLE
+from . import grids
+from .summaries import MODE_ONLY, WHOLE, Remarks, counts_up_to
+
+Counted = Sequence[tuple[Sequence[Any], Remarks]]  # each site's summary in the second round
+_NEGLIGIBLE: Final = 0.02  # share of withheld values
+
+
+def locate(counted: Counted, edges: Sequence[float], levels: Sequence[float]) -> dict[float, tuple[float, float]]:
+    """Return the edges between which each quantile lies, wherever the suppressed values are."""
+    if not counted:
+        return dict.fromkeys(levels, (-math.inf, math.inf))
+    least, most = np.sum([counts_up_to(*each) for each in counted], axis=0)
+    return {level: bounds(edges, least, most, level) for level in levels}
 
 
 def bounds(edges: Sequence[float], least: Block, most: Block, q: float) -> tuple[float, float]:
@@ -23,26 +38,47 @@ def bounds(edges: Sequence[float], least: Block, most: Block, q: float) -> tuple
 
 
 def estimate(
-    edges: Sequence[float], least: Block, most: Block, q: float, traits: Collection[str], *, is_coarse: bool = False
-) -> float | None:
-    """Return a value within a bin of the quantile, or None if there is none.
+    counted: Counted, edges: Sequence[float], levels: Sequence[float], min_count: int
+) -> dict[float, float | None]:
+    """Return each quantile; None if the sites' grids do not reach it, and the histograms leave several values."""
+    from_grids = _combine_grids(counted, levels, min_count)
+    are_whole = all(WHOLE in remarks.traits for _, remarks in counted)
+    found: dict[float, float | None] = {}
+    for level, (low, high) in locate(counted, edges, levels).items():
+        value = from_grids.get(level)
+        if are_whole:  # only the last bin includes its upper edge
+            low, high = np.ceil(low), np.floor(high) if high == edges[-1] else np.ceil(high) - 1
+        if value is None:
+            found[level] = float(low) if low == high else None
+        else:
+            is_rounded = are_whole and len(counted) > 1
+            found[level] = float(np.clip(round(value) if is_rounded else value, low, high))
+    return found
 
-    traits: that all sites' columns have. is_coarse: round to a quarter of a bin, as interpolation reveals the total.
-    """
-    low, high = bounds(edges, least, most, q)
-    if not math.isfinite(high - low):
-        return None
-    width = (edges[-1] - edges[0]) / (len(edges) - 1) * (1 + 1e-12)
-    if WHOLE in traits:  # only the last bin includes its upper edge
-        low, high = math.ceil(low), math.floor(high) if high == edges[-1] else math.ceil(high) - 1
-    low, high = max(low, high - width), min(high, low + width)  # near every value that the quantile may have
-    if WHOLE in traits:
-        low, high = math.ceil(low), math.floor(high)
-    if low > high:
-        return None
-    value = float(np.interp(q * most[-1], (least + most)[:-1] / 2, edges))
-    if is_coarse and width:
-        value -= math.remainder(value - edges[0], width / 4)
-    value = max(value, 0.0) if NOT_NEGATIVE in traits else value
-    value = min(value, 1.0) if AT_MOST_ONE in traits else value
-    return float(min(max(round(value) if WHOLE in traits else value, low), high))
+
+def _combine_grids(counted: Counted, levels: Sequence[float], min_count: int) -> dict[float, float]:
+    """Return the quantiles that the grids reach, except those that withheld values could move."""
+    known = [remarks.grid for _, remarks in counted if remarks.grid]
+    counts = [sum(row) for row, remarks in counted if remarks.grid]
+    if not known:
+        return {}
+    tail = grids.measure_tail(known, counts)
+    reached = [level for level in levels if min(level, 1 - level) >= tail / 2]
+    found = dict(zip(reached, grids.combine(known, counts, reached), strict=True))
+
+    total = sum(sum(row) for row, _ in counted)
+    withheld = total - sum(counts) + sum(min_count - 1 for _, remarks in counted if MODE_ONLY in remarks.traits)
+    share = withheld / total
+    if share <= max(_NEGLIGIBLE, tail / 3):  # coarse grids are no more precise than that
+        return found
+
+    def is_certain(level: float) -> bool:
+        return share < level < 1 - share and len(set(grids.combine(known, counts, (level - share, level + share)))) == 1
+
+    return {level: value for level, value in found.items() if is_certain(level)}
+
+
+def override(histogram: Histogram, values: Mapping[float, float]) -> Histogram:
+    """Return a histogram with other values for those of its quantiles that have one. values: by level."""
+    named = {str(level): value for level, value in values.items() if str(level) in histogram.quantiles}
+    return replace(histogram, quantiles={**histogram.quantiles, **named})

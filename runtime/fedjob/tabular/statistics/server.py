@@ -19,7 +19,7 @@ from ...telemetry import coverage
 from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table, to_json
 from ...workflows.peers import Message, ServerPeers
 from ..sums import tasks as sum_tasks
-from . import differences, histograms, missing, summaries
+from . import differences, histograms, missing, quantiles, summaries
 from .state import Row, Said, SiteFacts, State
 from .summaries import Remarks
 from .table_one import answer, layout, markers
@@ -57,8 +57,11 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     if s.round < w.rounds:
         features = [_pooled(peers.clients, s, feature.name, o) for feature in numeric]
         ranges = [_range(feature, s.select(feature.name)) for feature in numeric]
-        binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins)
+        binned = _ask(peers, w, 1, ranges=ranges, bins=o.bins, **{summaries.WITH_GRIDS: True})
         features = [_with_histogram(peers.clients, *pair, s, binned, o) for pair in zip(features, ranges, strict=True)]
+        if any(feature.median for feature in numeric):
+            table_one = _tabulate(peers, s, features, o)
+            features = [_adopt_quartiles(feature, table_one) for feature in features]
         _publish(peers, features, s, binned, o)
         yield replace(s, round=2)
 
@@ -101,18 +104,11 @@ def _read_result(result: Message, asked: Mapping[str, Any]) -> tuple[list[Row], 
 
 
 def _tabulate(peers: ServerPeers, s: State, features: Sequence[FeatureStatistics], o: StatisticsOptions) -> Table:
-    """Return Table 1, and warn of the sites, rows and categories that it leaves out."""
+    """Return Table 1, whose note states what it leaves out. Raises JobFailed if a site has lost a category."""
     facts = {site: s.read_facts(site) for site in s.moments}
     protected = {site: answer.protect(own.table, o, own.min_count) for site, own in facts.items()}
     answers = {site: protected.get(site, {}) for site in peers.clients}
-    too_few = f"too few rows with a value of {o.group_by.name!r}" if o.group_by else "too few rows"
-    lacking = [site for site, own in answers.items() if not own]
-    if left_out := [s.read_absence(site) or Missing(site, summaries.TOO_FEW, too_few) for site in lacking]:
-        peers.warn("PartialStatistics", f"{layout.TITLE} is {coverage.without(left_out)}")
-    if ungrouped := layout.describe_ungrouped(o, answers):
-        peers.warn("PartialStatistics", ungrouped)
-    for lost in markers.describe_lost_categories(o, {site: own.table for site, own in facts.items()}):
-        peers.warn("PartialStatistics", lost)
+    peers.require_accepted(*markers.find_lost_categories(o, {site: own.table for site, own in facts.items()}))
     return layout.tabulate(o, answers, features)
 
 
@@ -193,6 +189,12 @@ def _with_histogram(
     return replace(feature, histogram=histogram, unit=min(units) if len(units) == 1 else feature.unit)
 
 
+def _adopt_quartiles(feature: FeatureStatistics, table_one: Table) -> FeatureStatistics:
+    """Return a feature with the quartiles that Table 1 has published, so that a run has only one median."""
+    assert feature.histogram is not None
+    return replace(feature, histogram=quantiles.override(feature.histogram, layout.read_quartiles(table_one, feature)))
+
+
 def _publish(
     peers: ServerPeers,
     features: Sequence[FeatureStatistics],
@@ -201,8 +203,15 @@ def _publish(
     o: StatisticsOptions,
     tables: tuple[Table, ...] = (),
 ) -> None:
-    """Record the statistics, and warn of the sites that they leave out or that differ grossly."""
-    for note in coverage.notes(features):
-        peers.warn("PartialStatistics", note)
+    """Record the statistics, and warn of sites that have not answered. Raises JobFailed (SitesDiffer)."""
+    _warn_of_absent_sites(peers, s, "the statistics")
+    if binned.absent.keys() - s.absent.keys():
+        _warn_of_absent_sites(peers, binned, "the histograms and quantiles")
+    peers.require_accepted(*differences.find_unlike_types(features, s))
     comparison = differences.compare_sites(peers, features, s, binned, o) if len(s.moments) > 1 else None
     peers.describe(Details(statistics=tuple(features), tables=tables, comparison=comparison))
+
+
+def _warn_of_absent_sites(peers: ServerPeers, s: State, what: str) -> None:
+    if absent := [absence for site in s.absent if (absence := s.read_absence(site))]:
+        peers.warn("PartialStatistics", f"{what} are {coverage.without(absent)}")

@@ -62,6 +62,9 @@ class Summarizer:
         ranges = (task.meta or {}).get("ranges")
         edges = [None] * len(self._columns) if ranges is None else self._edges(ranges)
         found = [summaries.summary(*pair, self._min_count) for pair in zip(self._columns, edges, strict=True)]
+        if ranges is not None and self._options.quantiles and (task.meta or {}).get(summaries.WITH_GRIDS):
+            pairs = zip(found, self._columns, strict=True)
+            found = [summaries.add_grid(each, column.values, self._min_count, len(found)) for each, column in pairs]
         remarks = [{name: value for name, value in vars(said).items() if value} for _, said in found]
         examples = max((n for column in self._columns if (n := len(column.values)) >= self._min_count), default=1)
         meta = {"rows": [row for row, _ in found], "remarks": remarks, MetaKey.NUM_EXAMPLES: examples}

@@ -8,23 +8,28 @@ Beside its rows, a summary has a `Remarks` for each feature.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
 import numpy as np
 
+from ...api.limits import ANSWER_TEXT
 from ...api.v1alpha1.workflows.statistics import LARGEST
 from ...tensors.tree import Block
+from . import grids, placeholders
 
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
 WHOLE, NOT_NEGATIVE, AT_MOST_ONE = TRAITS = ("whole", ">=0", "<=1")
 DIVERSE = "diverse"  # a trait in the first round: no other site has these moments by chance
+MODE_ONLY = "modeOnly"  # a trait in the second round: the grid leaves out the few values that differ from the rest
 DIVERSE_VALUES = 20  # distinct ones
 MIN_COUNT = "minCount"  # in a result's meta: the site's threshold, if it is above the job's
+WITH_GRIDS = "grids"  # in a task's meta: whether the server reads the sites' own quantiles
 TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
 SUPPRESSED = "Suppressed"  # one of those two, in a checkpoint that does not say which
 UNITS_DIFFER = "UnitsDiffer"  # why the server leaves a site out
+_COUNT_BYTES, _FLOAT_BYTES, _REMARKS_BYTES = 11, 26, 180  # in JSON, at most
 
 
 @dataclass(frozen=True)
@@ -42,6 +47,8 @@ class Remarks:
 
     withheld: why the row is empty. missing: rows without a value, rounded down to a multiple of the site's threshold.
     traits: what the values have in common, for quantiles. step, marks: the cell of every step-th suppressed value.
+    marker: a frequent value that may stand for missing ones, from the fixed list of `placeholders`.
+    grid: in the second round, some of the site's own quantiles; see `grids`.
     """
 
     unit: str = NUMBER
@@ -50,6 +57,8 @@ class Remarks:
     traits: Sequence[str] = ()
     step: int = 0
     marks: Sequence[int] = ()
+    marker: str = ""
+    grid: grids.Grid = ()
 
 
 def summary(column: Column, edges: Block | None, min_count: int) -> tuple[list[float], Remarks]:
@@ -63,7 +72,30 @@ def summary(column: Column, edges: Block | None, min_count: int) -> tuple[list[f
     if not row[0]:
         return row, Remarks(column.unit, RARE)
     traits = (DIVERSE,) if len(np.unique(values)) >= DIVERSE_VALUES else ()
-    return row, Remarks(column.unit, missing=column.missing // min_count * min_count, traits=traits)
+    marker = placeholders.find_marker(values, min_count)
+    return row, Remarks(column.unit, missing=column.missing // min_count * min_count, traits=traits, marker=marker)
+
+
+def add_grid(
+    summarized: tuple[list[float], Remarks], values: Block, min_count: int, features: int
+) -> tuple[list[float], Remarks]:
+    """Return the second round's row and remarks with the quantiles that the site's threshold allows.
+
+    features: the number of those that share the room in the result.
+    """
+    row, remarks = summarized
+    if not any(row):
+        return summarized
+    if moments(values, min_count)[0]:
+        room = ANSWER_TEXT.value // features - _COUNT_BYTES * len(row) - _REMARKS_BYTES
+        return row, replace(remarks, grid=grids.make_grid(values, min_count, most=room // _FLOAT_BYTES) or ())
+
+    # Too few values differ from the most frequent one to show any of them, so it stands for all.
+    distinct, counts = np.unique(values, return_counts=True)
+    if counts.max() < min_count:
+        return summarized
+    grid = [float(distinct[counts.argmax()])] * len(grids.QUARTILES)
+    return row, replace(remarks, traits=(*remarks.traits, MODE_ONLY), grid=grid)
 
 
 def tally(values: Block, edges: Block) -> Block:
@@ -194,6 +226,10 @@ def _remarks_problem(task: Mapping[str, Any], rows: Sequence[Sequence[float]], s
             return f"features[{at}]: expected a reason for an empty row"
         if not all(type(n) is int and 0 <= n <= 2**53 for n in (r.missing, r.step, *r.marks)):
             return f"features[{at}]: expected whole numbers in the remarks"
+        if r.marker not in ("", *placeholders.MARKERS):
+            return f"features[{at}]: expected a known marker for missing values"
+        if r.grid != () and not grids.is_grid(r.grid):
+            return f"features[{at}]: expected ascending quantiles"
         if r.marks and not ("ranges" in task and _marks_fit(row, r)):
             return f"features[{at}]: expected marks that fit the suppressed values"
     return ""

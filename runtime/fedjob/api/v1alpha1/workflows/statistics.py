@@ -82,7 +82,7 @@ class StatisticsOptions(ThresholdOptions):
         description="Fewest rows behind any published figure. Smaller features, cells and bins are suppressed.",
     )
     quantiles: tuple[Annotated[float, Field(gt=0, lt=1)], ...] = Field(
-        default=(0.25, 0.5, 0.75), strict=False, max_length=16, description="Quantiles to estimate from each histogram."
+        default=(0.25, 0.5, 0.75), strict=False, max_length=16, description="Quantiles of each numeric column."
     )
     group_by: GroupBy | None = Field(
         default=None, description="Column whose groups Table 1 compares. Default: it compares the sites."
@@ -182,14 +182,19 @@ def _describe_statistics(workflow: Statistics) -> str:
         sent.append(f"{figures} of {plural(numeric, 'column')}")
     if categorical := len(options.features) - numeric:
         sent.append(f"counts of the categories that the job lists for {plural(categorical, 'column')}")
-    if medians := sum(bool(feature.median) for feature in options.features):
-        figures = "counts that locate the quartiles" if options.is_pooled else "3 to 15 quantiles"
-        sent.append(f"{figures} of {plural(medians, 'column')}, which can be single rows' values")
+    medians = sum(bool(feature.median) for feature in options.features)
+    has_quantiles = workflow.rounds > 1 and bool(options.quantiles)
+    if ranked := numeric if has_quantiles else medians:
+        grid = f"3 to {23 if has_quantiles else 15} quantiles"
+        figures = "counts that locate the quantiles" if options.is_pooled else grid
+        sent.append(f"{figures} of {plural(ranked, 'column')}, which can be single rows' values")
     text = ", and ".join(sent)
     if options.groups:
         figures = "means, variances and quantiles" if medians else "means and variances"
         text += f"; the counts and any {figures} also for each of {len(options.groups)} groups"
     if options.is_pooled:
         return f"{text}; also counts of hashed values, to find nearly constant columns" if numeric else text
+    if numeric:
+        text += "; also any frequent marker for missing values, such as -999"
     text += f"; each figure covers at least {options.min_count} values"
     return f"{text}; the server can subtract a count from the rows, but publishes no smaller number of missing values"

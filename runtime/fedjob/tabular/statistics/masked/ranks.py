@@ -1,7 +1,7 @@
-"""Exact quartiles, from counts of all sites' values in ever smaller intervals.  PURE
+"""Exact quantiles, from counts of all sites' values in ever smaller intervals.  PURE
 
 Float64 values are ordered as 64-bit keys. An interval is a prefix of a key, and each request adds a byte to it. Only the
-intervals that hold a neighbour of a quartile are divided.
+intervals that hold a neighbour of a quantile are divided.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.statistics import StatisticsOptions
 from ....tensors.tree import Block
-from ..table_one.quartiles import QUARTILES
+from ..grids import FEWEST, QUARTILES
 
 LEVELS: Final = 8
 PARTS: Final = 256
-MOST_PREFIXES: Final = 2 * len(QUARTILES)  # of a sample at one level
 _ZERO: Final = np.uint64(1 << 63)  # its key
 Count = Callable[[int, tuple[tuple[int, ...], ...]], Block]
 """Takes a level, and the prefixes of each sample; returns the counts [all prefixes, PARTS]."""
@@ -44,6 +43,13 @@ def list_samples(options: StatisticsOptions) -> list[tuple[int, int]]:
     return [(feature, column) for feature in features for column in range(1 + len(options.groups))]
 
 
+def select_quantiles(options: StatisticsOptions, size: int) -> list[float]:
+    """Return the job's quantiles that may be published of so many values: none but a quartile is near an extreme."""
+    if size < FEWEST:
+        return []
+    return [q for q in options.quantiles if min(q, 1 - q) >= min(QUARTILES[0], options.min_count / size)]
+
+
 def sort_keys(values: Block) -> Block:
     """Return the keys of finite float64 values, as sorted uint64."""
     magnitudes = np.abs(values).view(np.uint64)
@@ -57,11 +63,11 @@ def count_parts(keys: Block, level: int, prefix: int) -> Block:
     return np.diff(np.searchsorted(keys, np.array(edges, np.uint64)))
 
 
-def find_quartiles(count: Count, sizes: Sequence[int]) -> list[list[float]]:
-    """Return each sample's quartiles, interpolated as in pandas and R. sizes: numbers of values; 0 skips a sample."""
-    positions = [[(size - 1) * q for q in QUARTILES] if size else [] for size in sizes]
+def find_quantiles(count: Count, sizes: Sequence[int], wanted: Sequence[Sequence[float]]) -> list[list[float]]:
+    """Return the wanted quantiles of each sample, interpolated as in pandas and R. sizes: numbers of values."""
+    positions = [[(size - 1) * q for q in own] for size, own in zip(sizes, wanted, strict=True)]
     searches = [{rank: _Search(rank) for at in own for rank in (math.floor(at), math.ceil(at))} for own in positions]
-    for level in range(LEVELS if any(sizes) else 0):
+    for level in range(LEVELS if any(wanted) else 0):
         prefixes = tuple(tuple(sorted({search.prefix for search in own.values()})) for own in searches)
         counted = iter(count(level, prefixes))
         for own, asked in zip(searches, prefixes, strict=True):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
+from typing import Final, Literal
+
+RANKS_ALL: Final = "ranksAll"  # in the meta of a site's enrolment: whether it answers "ranks" in the second round
 
 
 @dataclass(frozen=True)
@@ -12,7 +14,8 @@ class Request:
 
     subject: "sites" counts the sites with rows, and "copies" those that have the same rows as all others.
     checksum: for "copies", the sum of all sites' checksums. ranges: for "histograms", that of each numeric feature.
-    level, prefixes: for "ranks", the intervals to divide in each of `ranks.list_samples`.
+    level, prefixes: for "ranks", the intervals to divide in each of `ranks.list_samples`, or in the second round in
+    each numeric feature.
     """
 
     subject: Literal["sites", "copies", "totals", "ranks", "histograms"] = "sites"

@@ -6,25 +6,26 @@ Each round asks for the totals, so that no checkpoint holds a small cell.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from ....api.defects import Defect
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.statistics import Statistics, StatisticsOptions
 from ....errors import JobFailed
 from ....privacy.secure_aggregation.roster import to_json
-from ....telemetry import coverage
 from ....telemetry.records import Details, FeatureStatistics
 from ....tensors.tree import Block
 from ....workflows.peers import ServerPeers
 from ... import comparison
 from ...sums.cohort import ALL_SITES, Cohort, Query
 from ...sums.tasks import SUM
-from .. import histograms, summaries
+from .. import grids, histograms, quantiles, summaries
 from ..state import State
-from ..table_one import layout, markers, pooling, quartiles
+from ..table_one import layout, markers, pooling
 from . import ranks, release, totals
-from .requests import Request
+from .requests import RANKS_ALL, Request
 
 
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
@@ -36,27 +37,25 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 
 def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
-    cohort.enrol(to_json(Request()))
+    enrolled = cohort.enrol(to_json(Request()))
     _check_sites(peers, cohort, options)
     copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
     pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
     features = release.describe_features(pooled, options, cohort.sites)
+    peers.require_accepted(*_find_unlike_types(features))
 
     tables = []
-    notes = []
     if number == 0 and options.has_table_one:
         columns = release.list_columns(pooled, options)
         _add_quartiles(cohort, columns, options)
         ungrouped = layout.describe_pooled_ungrouped(options, pooled.ungrouped)
         tables.append(layout.tabulate_pooled(options, columns, features, ungrouped))
-        notes += [ungrouped, *markers.describe_lost_categories(options, {"any site": columns[0]})]
-        if not columns[0]:
-            notes.append(f"{layout.TITLE} is suppressed: all sites together have too few rows")
+        peers.require_accepted(*markers.find_lost_categories(options, {ALL_SITES: columns[0]}))
     if number == 1 and features:
         features = _add_histograms(cohort, features, pooled, options)
+        if all(each.meta.get(RANKS_ALL) for each in enrolled.values()):  # else only the histograms bound the quantiles
+            features = _add_quantiles(cohort, features, pooled, options)
 
-    for note in filter(None, [*notes, *coverage.notes(features)]):
-        peers.warn("PartialStatistics", note)
     compared = comparison.publish_masked(peers, are_copies=copies == len(cohort.sites))
     return Details(statistics=tuple(features), tables=tuple(tables), comparison=compared)
 
@@ -72,18 +71,43 @@ def _check_sites(peers: ServerPeers, cohort: Cohort, options: StatisticsOptions)
         peers.warn("PartialStatistics", f"only {what}; check the sites' data")
 
 
+def _find_unlike_types(features: Sequence[FeatureStatistics]) -> Iterator[Defect]:
+    for feature in features:
+        if any(each.reason == summaries.UNITS_DIFFER for each in feature.left_out):
+            what = f"{feature.name!r} has different types at the sites, such as dates and plain numbers"
+            yield Defect("SitesDiffer", what, names=(feature.name,))
+
+
 def _add_quartiles(cohort: Cohort, columns: Sequence[dict[str, Any]], options: StatisticsOptions) -> None:
     """Give each column the quartiles of the features whose moments it shows."""
-
-    def count(level: int, prefixes: tuple[tuple[int, ...], ...]) -> Block:
-        return _add_up(cohort, Request("ranks", level=level, prefixes=prefixes), sum(map(len, prefixes)), ranks.PARTS)
-
     samples = ranks.list_samples(options)
     sizes = [pooling.select(columns[column], feature, None).count for feature, column in samples]
-    found = ranks.find_quartiles(count, [size if size >= quartiles.FEWEST else 0 for size in sizes])
+    wanted = [grids.QUARTILES if size >= grids.FEWEST else () for size in sizes]
+    found = ranks.find_quantiles(partial(_count_ranks, cohort), sizes, wanted)
     for (feature, column), own in zip(samples, found, strict=True):
         if own:
-            columns[column].setdefault(quartiles.KEY, {})[str(feature)] = [own]
+            columns[column].setdefault(grids.KEY, {})[str(feature)] = [own]
+
+
+def _add_quantiles(
+    cohort: Cohort, features: Sequence[FeatureStatistics], pooled: totals.Totals, options: StatisticsOptions
+) -> list[FeatureStatistics]:
+    """Return the features with exact quantiles, except those whose moments are withheld."""
+    numeric = [own for feature, own in zip(options.features, pooled.features, strict=True) if not feature.categories]
+    sizes = [int(own.cells[:, 1].sum()) if each.overall else 0 for each, own in zip(features, numeric, strict=True)]
+    wanted = [ranks.select_quantiles(options, size) for size in sizes]
+    found = ranks.find_quantiles(partial(_count_ranks, cohort), sizes, wanted)
+
+    completed = []
+    for feature, levels, values in zip(features, wanted, found, strict=True):
+        assert feature.histogram is not None
+        histogram = quantiles.override(feature.histogram, dict(zip(levels, values, strict=True)))
+        completed.append(replace(feature, histogram=histogram))
+    return completed
+
+
+def _count_ranks(cohort: Cohort, level: int, prefixes: tuple[tuple[int, ...], ...]) -> Block:
+    return _add_up(cohort, Request("ranks", level=level, prefixes=prefixes), sum(map(len, prefixes)), ranks.PARTS)
 
 
 def _add_histograms(

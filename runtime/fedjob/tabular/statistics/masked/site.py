@@ -17,10 +17,10 @@ from ....workflows.peers import Message
 from ....workflows.requests import ANSWER
 from ...sums.member import Member
 from ...sums.tasks import ENROL
-from .. import histograms, summaries
+from .. import grids, histograms, summaries
 from ..rows import Rows, read_rows
 from . import ranks, totals
-from .requests import Request
+from .requests import RANKS_ALL, Request
 
 
 class Contributor(Member[Request]):
@@ -40,18 +40,19 @@ class Contributor(Member[Request]):
         self._options = options
         self._rows = rows
         samples = [rows.select(at, column - 1 if column else None) for at, column in ranks.list_samples(options)]
-        self._keys = [ranks.sort_keys(sample.values) for sample in samples]
+        by_round = (samples, rows.select_numeric(options))
+        self._keys = [[ranks.sort_keys(sample.values) for sample in own] for own in by_round]
         matrix = _stack(rows)
         self._is_diverse = len(np.unique(matrix, axis=0)) >= summaries.DIVERSE_VALUES
         digest = hashlib.sha256(matrix.tobytes()).digest()
-        super().__init__(config, keyring, Request, digest, requests=4 + ranks.LEVELS)
+        super().__init__(config, keyring, Request, digest, requests=4 + 2 * ranks.LEVELS)
 
     @override
     def find_objection(self, task: Message, request: Request) -> str:
         if not 0 <= task.round < self.config.workflow["rounds"]:
             return "more rounds than spec.workflow.rounds"
-        if request.subject == "ranks" and not (task.round == 0 and self._are_quartiles(request)):
-            return "other quantiles than the medians and quartiles of spec.workflow.options.features"
+        if request.subject == "ranks" and not self._are_quantiles(task.round, request):
+            return "other quantiles than those of spec.workflow.options"
         if request.subject == "histograms":
             is_allowed = task.round == 1 and histograms.are_allowed(request.ranges, self._options)
             return "" if is_allowed else "other histograms than those of spec.workflow.options"
@@ -60,17 +61,19 @@ class Contributor(Member[Request]):
     @override
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
-            return self.report_present(task, {ANSWER: opaque(self.introduce().encode())}, len(self._rows.groups))
+            parts = {ANSWER: opaque(self.introduce().encode())}
+            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True})
         name = f"ranks {request.level}" if request.subject == "ranks" else request.subject
-        return self.report_sums(task, name, self._add_up(request).astype(np.int64))
+        return self.report_sums(task, name, self._add_up(task.round, request).astype(np.int64))
 
-    def _are_quartiles(self, request: Request) -> bool:
-        if not (0 <= request.level < ranks.LEVELS and 0 < len(request.prefixes) == len(self._keys)):
+    def _are_quantiles(self, number: int, request: Request) -> bool:
+        if not (0 <= request.level < ranks.LEVELS and 0 < len(request.prefixes) == len(self._keys[number])):
             return False
         exist = all(0 <= prefix < ranks.PARTS**request.level for own in request.prefixes for prefix in own)
-        return exist and max(map(len, request.prefixes)) <= ranks.MOST_PREFIXES
+        wanted = self._options.quantiles if number else grids.QUARTILES
+        return exist and max(map(len, request.prefixes)) <= 2 * len(wanted)  # each lies between two values
 
-    def _add_up(self, request: Request) -> Block:
+    def _add_up(self, number: int, request: Request) -> Block:
         match request.subject:
             case "sites":
                 return np.array([not np.isnan(self._rows.groups).all()])
@@ -79,7 +82,7 @@ class Contributor(Member[Request]):
             case "totals":
                 return self._encode_totals()
             case "ranks":
-                asked = zip(self._keys, request.prefixes, strict=True)
+                asked = zip(self._keys[number], request.prefixes, strict=True)
                 return np.array([ranks.count_parts(keys, request.level, each) for keys, own in asked for each in own])
             case "histograms":
                 edges = [np.linspace(low, high, self._options.bins + 1) for low, high in request.ranges]

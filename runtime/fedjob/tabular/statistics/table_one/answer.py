@@ -20,8 +20,9 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.statistics import LARGEST, Feature, StatisticsOptions
 from ....tensors.tree import Block
+from .. import grids
 from ..missing import is_evident, is_small
-from . import quartiles, suppression
+from . import suppression
 
 KEY: Final = "table"  # in the meta of a task and of its result
 Answer = Mapping[str, Any]
@@ -41,7 +42,7 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
     shown = [size is not None and bool(options.groups) for size in sizes]  # an entry would reveal a hidden size
 
     entries = []
-    grids = {}
+    medians = {}
     for at, (feature, column) in enumerate(zip(options.features, columns, strict=True)):
         by_group = [column[rows & ~np.isnan(column)] for rows in members]
         if feature.categories:
@@ -52,14 +53,14 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
         entries.append(found if options.groups else found[-1:])
         if feature.median:
             samples = zip([*by_group, np.concatenate(by_group)], found, strict=True)
-            own = [quartiles.make_grid(values, min_count) if entry else None for values, entry in samples]
-            grids[str(at)] = own if options.groups else own[-1:]
+            own = [grids.make_grid(values, min_count) if entry else None for values, entry in samples]
+            medians[str(at)] = own if options.groups else own[-1:]
     return {
         "rows": sum(counts),
         **_describe_ungrouped(len(groups) - sum(counts), min_count),
         "sizes": sizes if options.groups else [],
         "entries": entries,
-        **({quartiles.KEY: grids} if grids else {}),
+        **({grids.KEY: medians} if medians else {}),
     }
 
 
@@ -125,15 +126,15 @@ def find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
             return f"features[{at}]: expected counts and moments that fit the number of rows"
     if "missing" in answer:
         return "Table 1: expected no numbers of missing values"
-    if not _are_grids(answer.get(quartiles.KEY, {}), groups):
+    if not _are_grids(answer.get(grids.KEY, {}), groups):
         return "Table 1: expected ascending quantiles for each group"
     return ""
 
 
-def _are_grids(grids: Any, groups: int) -> bool:
-    if not (isinstance(grids, dict) and all(_is_list(own, groups + 1) for own in grids.values())):
+def _are_grids(medians: Any, groups: int) -> bool:
+    if not (isinstance(medians, dict) and all(_is_list(own, groups + 1) for own in medians.values())):
         return False
-    return all(grid is None or quartiles.is_grid(grid) for own in grids.values() for grid in own)
+    return all(grid is None or grids.is_grid(grid) for own in medians.values() for grid in own)
 
 
 def _are_possible(entries: Sequence[Any], answer: Answer, categories: int, min_count: int) -> bool:

@@ -11,8 +11,8 @@ from ....api.limits import TABLE_ONE_SITES
 from ....api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
 from ....base.text.formatting import count_text, metric_text, names_text
 from ....telemetry.records import FeatureStatistics, Table
-from .. import summaries
-from . import pooling, quartiles, smd
+from .. import grids, summaries
+from . import pooling, smd
 from .answer import Answer
 from .pooling import Sample
 
@@ -96,6 +96,15 @@ def _list_rows(
             ]
             rows.append(_Row(f"{feature.name}, missing (%)", missing))
     return rows
+
+
+def read_quartiles(table: Table, feature: FeatureStatistics) -> dict[float, float]:
+    """Return the quartiles of all rows that Table 1 shows for a feature, by level."""
+    name = _name_quartiles(feature)
+    if name not in table.rows:
+        return {}
+    values = [table.columns[f"{_OVERALL}: {figure}"][table.rows.index(name)] for figure in _QUARTILES]
+    return {level: value for level, value in zip(grids.QUARTILES, values, strict=True) if not math.isnan(value)}
 
 
 def restrict(table: Table, site: str, sites: Sequence[str]) -> Table:
@@ -195,17 +204,21 @@ def _list_quartiles(feature: FeatureStatistics, at: int, columns: Sequence[_Colu
         _write_quartiles(column, at) if "mean" in mean.figures else mean
         for column, mean in zip(columns, means.cells, strict=True)
     ]
-    return _Row(f"{_label(feature)}, median [Q1, Q3]", cells)
+    return _Row(_name_quartiles(feature), cells)
+
+
+def _name_quartiles(feature: FeatureStatistics) -> str:
+    return f"{_label(feature)}, median [Q1, Q3]"
 
 
 def _write_quartiles(column: _Column, feature: int) -> _Cell:
     collected = pooling.collect_grids(column.answers, feature, column.group)
     if not collected:
         return _SUPPRESSED
-    grids, counts = zip(*collected, strict=True)
-    found = quartiles.combine(grids, counts)
+    known, counts = zip(*collected, strict=True)
+    found = grids.combine(known, counts)
     sample = pooling.pool(column.answers, feature, column.group)
-    is_estimate = len(grids) > 1
+    is_estimate = len(known) > 1
     lacks_sites = sample.is_partial or sum(counts) < sample.count
 
     spread = (found[-1] - found[0]) / 2  # a long tail would make the standard deviation round the quartiles away
@@ -280,7 +293,7 @@ def _explain_omissions(options: StatisticsOptions, answers: Mapping[str, Answer]
         yield f"Small cells are suppressed at {names_text(hiding)}. Pooled thresholds usually suppress fewer."
     if absent := [site for site, answer in answers.items() if not answer]:
         yield f"No rows of {names_text(absent)} are included."
-    if ungrouped := describe_ungrouped(options, answers):
+    if ungrouped := _describe_ungrouped(options, answers):
         yield f"{ungrouped}."
 
 
@@ -290,7 +303,7 @@ def _has_suppressed(answer: Answer) -> bool:
     return any(entry is None or None in entry for entries in answer["entries"] for entry in entries)
 
 
-def describe_ungrouped(options: StatisticsOptions, answers: Mapping[str, Answer]) -> str:
+def _describe_ungrouped(options: StatisticsOptions, answers: Mapping[str, Answer]) -> str:
     """Return a sentence, without its full stop, on the rows that are left out because they have no group; or ""."""
     counts = [f"{answer['ungrouped']:,} at {site}" for site, answer in answers.items() if answer.get("ungrouped")]
     counts += [f"a few at {site}" for site, answer in answers.items() if answer.get("fewUngrouped")]
@@ -298,7 +311,7 @@ def describe_ungrouped(options: StatisticsOptions, answers: Mapping[str, Answer]
 
 
 def describe_pooled_ungrouped(options: StatisticsOptions, count: int) -> str:
-    """Return the sentence of `describe_ungrouped` for the rows of all sites together."""
+    """Return the sentence on the rows without a group, for all sites together."""
     text = f"{count:,}" if count >= options.min_count else f"fewer than {options.min_count}"
     return _word_ungrouped(options, [text] if count else [])
 

@@ -7,8 +7,7 @@ from dataclasses import dataclass
 from functools import reduce
 from typing import Any
 
-from .. import summaries
-from . import quartiles
+from .. import grids, summaries
 from .answer import Answer, list_entries
 
 
@@ -78,13 +77,13 @@ def pool(answers: Sequence[Answer], feature: int, group: int | None) -> Sample:
     return Sample(entries, sum(sample.rows for sample in samples), is_partial, missing)
 
 
-def collect_grids(answers: Sequence[Answer], feature: int, group: int | None) -> list[tuple[quartiles.Grid, int]]:
+def collect_grids(answers: Sequence[Answer], feature: int, group: int | None) -> list[tuple[grids.Grid, int]]:
     """Return the quantiles of each site that has sent some, with its number of values. See `select`."""
     found = []
     for answer in answers:
-        grids = answer.get(quartiles.KEY, {}).get(str(feature))
+        own = answer.get(grids.KEY, {}).get(str(feature))
         count = select(answer, feature, group).count
-        if grids and count and (grid := grids[-1 if group is None else group]):
+        if own and count and (grid := own[-1 if group is None else group]):
             found.append((grid, count))
     return found
 

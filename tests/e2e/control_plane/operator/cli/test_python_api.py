@@ -32,7 +32,12 @@ while fedjob.is_running():
     step = ord(fedjob.get_site_name()[0])
     fedjob.send(fedjob.FLModel(params={"w": w + step}, metrics={"loss": w[0]}, meta={"num_examples": 1}))
 """
-TABLE = "import numpy as np, fedjob\ntable = {'x': np.arange(50.0), 'y': np.arange(50.0) % 7}\n"
+TABLE = """
+import numpy as np, fedjob
+fedjob.init()
+x = np.arange(50.0) + ord(fedjob.get_site_name()[0]) % 10
+table = {"x": x, "y": x % 7}
+"""
 FIT = {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}
 WORKFLOWS = {
     "Regression": (TABLE + "fedjob.fit_regression(table)", {"options": FIT}, "*.csv"),

@@ -1,0 +1,102 @@
+"""Another unit, other codes and markers for missing values fail a job. Another population does not."""
+
+import numpy as np
+import pytest
+
+from fedjob import JobFailed
+from fedjob.api.v1alpha1.defects import Acceptance
+from harness.statistics_jobs import run
+
+
+def draw_adults(seed, rows=400):
+    random = np.random.default_rng(seed)
+    return {
+        "age": random.normal(58 + 2 * seed, 14, rows).round(),
+        "weight": random.lognormal(4.33 + 0.02 * seed, 0.2, rows),
+        "height": random.normal(170 + seed, 9, rows),
+        "temperature": random.normal(37 + 0.1 * seed, 0.6, rows),
+        "creatinine": random.lognormal(0.05 * seed, 0.35, rows),
+        "cost": random.lognormal(6 + 0.2 * seed, 1.5, rows),
+        "male": 1.0 * (random.random(rows) < 0.93),
+    }
+
+
+def replace_some(code, step):
+    return lambda values: np.where(np.arange(len(values)) % step, values, code)
+
+
+def describe(tables, **more):
+    options = {"features": [{"name": name} for name in tables["a"]]}
+    return run(options, tables, masks=False, **more)
+
+
+ADULTS = {site: draw_adults(seed) for seed, site in enumerate("abc")}
+MISTAKES = {
+    "pounds": ("weight", lambda x: x * 2.205),
+    "grams": ("weight", lambda x: x * 1000),
+    "inches": ("height", lambda x: x / 2.54),
+    "meters": ("height", lambda x: x / 100),
+    "fahrenheit": ("temperature", lambda x: x * 1.8 + 32),
+    "micromoles": ("creatinine", lambda x: x * 88.4),
+    "months": ("age", lambda x: x * 12),
+    "another currency": ("cost", lambda x: x * 150),
+    "1 and 2": ("male", lambda x: x + 1),
+    "-999": ("cost", replace_some(-999, 20)),
+    "a few -999": ("age", replace_some(-999, 50)),
+    "999": ("age", replace_some(999, 30)),
+    "0": ("weight", replace_some(0, 10)),
+    "only 0": ("height", replace_some(0, 1)),
+}
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_mistake_fails_the_job_unless_it_is_accepted(mistake):
+    column, spoil = MISTAKES[mistake]
+    tables = ADULTS | {"c": ADULTS["c"] | {column: spoil(ADULTS["c"][column])}}
+    with pytest.raises(JobFailed, match=rf"\[{{reason: SitesDiffer, site: c, column: {column}}}\]"):
+        describe(tables)
+    result = describe(tables, accept=[Acceptance(reason="SitesDiffer", site="c", column=column)])
+    assert [each.column for each in result.history[0].details.comparison.differences if each.distorts] == [column]
+
+
+def test_a_marker_that_all_sites_share_fails_the_job():
+    with pytest.raises(JobFailed, match="has the value -999"):
+        describe({site: {"age": replace_some(-999, 20)(own["age"])} for site, own in ADULTS.items()})
+
+
+RANDOM = np.random.default_rng(0)
+POPULATIONS = {
+    "children": {"age": RANDOM.uniform(1, 17, 400), "weight": RANDOM.normal(35, 7, 400)},
+    "newborns": {"age": np.zeros(400), "weight": RANDOM.normal(3.3, 0.6, 400), "height": RANDOM.normal(50, 3, 400)},
+    "toddlers": {"age": RANDOM.normal(5, 1.2, 400), "weight": RANDOM.normal(18, 3, 400)},
+    "students": {"age": RANDOM.normal(24, 5, 400)},
+    "all ages": {"age": RANDOM.uniform(0, 95, 400).round()},
+    "dialysis": {"creatinine": RANDOM.lognormal(2, 0.35, 400)},
+    "women": {"male": np.zeros(400)},
+    "mostly women": {"male": 1.0 * (RANDOM.random(400) < 0.07)},
+    "expensive": {"cost": RANDOM.lognormal(8.5, 1.5, 400)},
+    "free": {"cost": np.zeros(400)},
+}
+
+
+@pytest.mark.parametrize("population", POPULATIONS)
+def test_another_population_neither_fails_nor_warns(population):
+    assert not describe(ADULTS | {"c": ADULTS["c"] | POPULATIONS[population]}, rounds=2).warnings
+
+
+def describe_constants(*values):
+    tables = {site: {"x": [value] * 60} for site, value in zip("abcd", values, strict=False)}
+    return describe(tables)
+
+
+@pytest.mark.parametrize("values", [(1, 1, 1000), (1, 1, 255), (-1024, -1024, 0), (1, 1, 0.1), (0.8, 1, 900), (1, 1e3)])
+def test_a_constant_in_another_unit_or_code_fails_the_job(values):
+    with pytest.raises(JobFailed, match="is a constant in another unit or code"):
+        describe_constants(*values)
+
+
+@pytest.mark.parametrize("values", [(1995, 1996, 2020), (1.5, 1.5, 3), (120, 450, 1800), (1, 2, 3), (0, 0, 50)])
+def test_other_constants_complete_without_an_all_clear(values):
+    result = describe_constants(*values)
+    assert not result.warnings
+    assert "Not compared in units and codes: 'x'" in result.history[0].details.comparison.gaps
