@@ -59,9 +59,18 @@ def test_a_mistake_fails_the_job_unless_it_is_accepted(mistake):
     assert [each.column for each in result.history[0].details.comparison.differences if each.distorts] == [column]
 
 
-def test_a_marker_that_all_sites_share_fails_the_job():
+def test_masks_hide_which_site_has_a_marker_but_not_that_one_does():
+    options = {"features": [{"name": "age"}, {"name": "cost"}]}
+    assert not run(options, ADULTS).warnings
+    tables = ADULTS | {"c": ADULTS["c"] | {"cost": replace_some(-999, 20)(ADULTS["c"]["cost"])}}
+    with pytest.raises(JobFailed, match=r"at 1 site\..*\[{reason: SitesDiffer, column: cost}\]"):
+        run(options, tables)
+
+
+@pytest.mark.parametrize("sites", ["a", "abc"])
+def test_a_marker_that_all_sites_share_fails_the_job(sites):
     with pytest.raises(JobFailed, match="has the value -999"):
-        describe({site: {"age": replace_some(-999, 20)(own["age"])} for site, own in ADULTS.items()})
+        describe({site: {"age": replace_some(-999, 20)(ADULTS[site]["age"])} for site in sites})
 
 
 RANDOM = np.random.default_rng(0)

@@ -98,3 +98,19 @@ def test_sites_that_send_only_histograms_give_bounds_instead_of_a_guess(masks, m
     low, high = result.history[1].details.statistics[0].histogram.quantile_bounds["0.5"]
     assert found["x"] == [None] * 3
     assert low <= np.median(pool("log-normal")) <= high
+
+
+@pytest.mark.parametrize(
+    ("rounds", "options", "stated"),
+    [
+        (2, {}, "3 to 23 quantiles of 1 column"),
+        (2, {"thresholds": "Pooled"}, "counts that locate the quantiles of 1 column"),
+        (2, {"quantiles": []}, ""),
+        (1, {}, ""),
+    ],
+)
+def test_an_approval_states_the_quantiles_that_leave(rounds, options, stated):
+    workflow = api.Statistics.model_validate({"rounds": rounds, "options": {"features": [{"name": "x"}], **options}})
+    disclosure = str(workflow.describe_disclosure())
+    assert stated in disclosure
+    assert ("quantiles" in disclosure) == bool(stated)

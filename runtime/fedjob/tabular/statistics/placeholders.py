@@ -23,6 +23,11 @@ def find_marker(values: Block, min_count: int) -> str:
     return ""
 
 
+def has_certain_marker(values: Block, min_count: int) -> bool:
+    """Return whether a column has a marker such as -999, which needs no other site's values to confirm it."""
+    return len(values) > 0 and find_marker(values, min_count) not in ("", "0", "-1")
+
+
 def _stands_apart(value: float, rest: Block) -> bool:
     low, high = rest.min(), rest.max()
     if value <= -9 and low >= 0:

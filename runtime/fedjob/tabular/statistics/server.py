@@ -208,7 +208,8 @@ def _publish(
     if binned.absent.keys() - s.absent.keys():
         _warn_of_absent_sites(peers, binned, "the histograms and quantiles")
     peers.require_accepted(*differences.find_unlike_types(features, s))
-    comparison = differences.compare_sites(peers, features, s, binned, o) if len(s.moments) > 1 else None
+    compared = differences.compare_sites(peers, features, s, binned, o)  # even a single site can have a marker
+    comparison = compared if len(s.moments) > 1 else None
     peers.describe(Details(statistics=tuple(features), tables=tables, comparison=comparison))
 
 

@@ -192,9 +192,9 @@ def _describe_statistics(workflow: Statistics) -> str:
     if options.groups:
         figures = "means, variances and quantiles" if medians else "means and variances"
         text += f"; the counts and any {figures} also for each of {len(options.groups)} groups"
+    if numeric:
+        text += "; whether a column has a frequent marker for missing values, such as -999"
     if options.is_pooled:
         return f"{text}; also counts of hashed values, to find nearly constant columns" if numeric else text
-    if numeric:
-        text += "; also any frequent marker for missing values, such as -999"
     text += f"; each figure covers at least {options.min_count} values"
     return f"{text}; the server can subtract a count from the rows, but publishes no smaller number of missing values"

@@ -13,6 +13,7 @@ from typing import Any
 from ....api.defects import Defect
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.statistics import Statistics, StatisticsOptions
+from ....base.text.formatting import plural
 from ....errors import JobFailed
 from ....privacy.secure_aggregation.roster import to_json
 from ....telemetry.records import Details, FeatureStatistics
@@ -25,7 +26,7 @@ from .. import grids, histograms, quantiles, summaries
 from ..state import State
 from ..table_one import layout, markers, pooling
 from . import ranks, release, totals
-from .requests import RANKS_ALL, Request
+from .requests import FINDS_MARKERS, RANKS_ALL, Request
 
 
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
@@ -43,6 +44,8 @@ def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: Statist
     pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
     features = release.describe_features(pooled, options, cohort.sites)
     peers.require_accepted(*_find_unlike_types(features))
+    if number == 0 and features and all(each.meta.get(FINDS_MARKERS) for each in enrolled.values()):
+        peers.require_accepted(*_find_markers(cohort, features))
 
     tables = []
     if number == 0 and options.has_table_one:
@@ -75,6 +78,15 @@ def _find_unlike_types(features: Sequence[FeatureStatistics]) -> Iterator[Defect
     for feature in features:
         if any(each.reason == summaries.UNITS_DIFFER for each in feature.left_out):
             what = f"{feature.name!r} has different types at the sites, such as dates and plain numbers"
+            yield Defect("SitesDiffer", what, names=(feature.name,))
+
+
+def _find_markers(cohort: Cohort, features: Sequence[FeatureStatistics]) -> Iterator[Defect]:
+    """Yield a defect for each feature with a marker for missing values. The sum does not tell at which site."""
+    counts = _add_up(cohort, Request("markers"), len(features))
+    for feature, count in zip(features, counts, strict=True):
+        if count:
+            what = f"{feature.name!r} has a marker for missing values, such as -999, at {plural(int(count), 'site')}"
             yield Defect("SitesDiffer", what, names=(feature.name,))
 
 

@@ -17,10 +17,10 @@ from ....workflows.peers import Message
 from ....workflows.requests import ANSWER
 from ...sums.member import Member
 from ...sums.tasks import ENROL
-from .. import grids, histograms, summaries
+from .. import grids, histograms, placeholders, summaries
 from ..rows import Rows, read_rows
 from . import ranks, totals
-from .requests import RANKS_ALL, Request
+from .requests import FINDS_MARKERS, RANKS_ALL, Request
 
 
 class Contributor(Member[Request]):
@@ -45,7 +45,7 @@ class Contributor(Member[Request]):
         matrix = _stack(rows)
         self._is_diverse = len(np.unique(matrix, axis=0)) >= summaries.DIVERSE_VALUES
         digest = hashlib.sha256(matrix.tobytes()).digest()
-        super().__init__(config, keyring, Request, digest, requests=4 + 2 * ranks.LEVELS)
+        super().__init__(config, keyring, Request, digest, requests=5 + 2 * ranks.LEVELS)
 
     @override
     def find_objection(self, task: Message, request: Request) -> str:
@@ -62,7 +62,7 @@ class Contributor(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True})
+            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True, FINDS_MARKERS: True})
         name = f"ranks {request.level}" if request.subject == "ranks" else request.subject
         return self.report_sums(task, name, self._add_up(task.round, request).astype(np.int64))
 
@@ -79,6 +79,10 @@ class Contributor(Member[Request]):
                 return np.array([not np.isnan(self._rows.groups).all()])
             case "copies":
                 return np.array([self._is_diverse and self.is_copy_of_all(request.checksum)])
+            case "markers":
+                columns = self._rows.select_numeric(self._options)
+                min_count = self._options.min_count
+                return np.array([placeholders.has_certain_marker(each.values, min_count) for each in columns])
             case "totals":
                 return self._encode_totals()
             case "ranks":
