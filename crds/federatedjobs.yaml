@@ -596,7 +596,7 @@ spec:
                         pattern: ^[^\x00\t\n\r]+$
                       standardErrors:
                         description: 'Regression: Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals.
-                          Default: Robust with weights, else Model.'
+                          Default: Robust with weights and for overdispersed counts, else Model.'
                         type: string
                         enum:
                         - Model
@@ -612,7 +612,7 @@ spec:
                         maximum: 1
                         exclusiveMaximum: true
                       maxIterations:
-                        description: 'Regression: Most steps of Newton''s method.'
+                        description: 'Regression: Most steps of Newton''s method, including those of the estimate within sites.'
                         type: integer
                         format: int64
                         minimum: 2
@@ -1985,6 +1985,8 @@ spec:
                       - InputsDiffer
                       - NegativeVariance
                       - BuffersClipped
+                      - BinsDoNotFit
+                      - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
                       - ProbesSkipped

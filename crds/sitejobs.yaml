@@ -789,7 +789,7 @@ spec:
                         pattern: ^[^\x00\t\n\r]+$
                       standardErrors:
                         description: 'Regression: Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals.
-                          Default: Robust with weights, else Model.'
+                          Default: Robust with weights and for overdispersed counts, else Model.'
                         type: string
                         enum:
                         - Model
@@ -805,7 +805,7 @@ spec:
                         maximum: 1
                         exclusiveMaximum: true
                       maxIterations:
-                        description: 'Regression: Most steps of Newton''s method.'
+                        description: 'Regression: Most steps of Newton''s method, including those of the estimate within sites.'
                         type: integer
                         format: int64
                         minimum: 2
@@ -1225,6 +1225,8 @@ spec:
                       - InputsDiffer
                       - NegativeVariance
                       - BuffersClipped
+                      - BinsDoNotFit
+                      - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
                       - ProbesSkipped

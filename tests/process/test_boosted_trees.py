@@ -121,5 +121,4 @@ def test_a_site_that_joins_a_resumed_job_gets_bins_for_its_values(new_job):
     model = fedjob.load_trees(started.folder)
     assert model.predict({"age": np.array([5, 6, 70, 71])}).round().tolist() == [1, 0, 0, 1]
     assert model._ensemble.trees()[0].tolist() == first.tolist()
-    assert "BinsDoNotFit" not in [each["reason"] for each in started.status["warnings"]]
     assert [list(site["metrics"]) for site in started.status["sites"]] == [["train_loss"]] * 2

@@ -302,6 +302,7 @@ class Estimates:
     the fit. events: None if the outcome has none, or if their number is suppressed. sites: whose rows are in the fit.
     omitted: the job's other sites, and why. note: sentences on the method and on incomplete rows.
     covariance: of the coefficients, in the order of `terms`; NaN where it is withheld, for the reason in the note.
+    within_sites: the same effects with an intercept for each site, or none; NaN for a term that is constant within sites.
     """
 
     title: str
@@ -315,6 +316,7 @@ class Estimates:
     note: str = ""
     terms: tuple[str, ...] = ()
     covariance: tuple[tuple[float, ...], ...] = ()
+    within_sites: tuple[Estimate, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,7 @@ import pytest
 from scipy import stats
 
 from fedjob.tabular.regression.server import student_t
+from fedjob.tabular.regression.site import participant
 from fedjob.tabular.sums import digits
 from fedjob.telemetry.records import Table
 from fedjob.telemetry.table_csv import write_csv
@@ -94,11 +95,30 @@ def test_an_outcome_need_not_be_0_and_1(words, more):
     assert table_of(coded.history).columns == table_of(run({"a": table}, describe_model("Logistic")).history).columns
 
 
-def test_overdispersed_counts_cause_a_warning():
+@pytest.mark.parametrize("privacy", [{}, {"privacy": MASKS}], ids=["plain", "masks"])
+def test_overdispersed_counts_get_robust_errors(privacy):
+    tables = {site: table.assign(y=4 * table.y) for site, table in hospitals("Poisson").items()}
+    result = run(tables, describe_model("Poisson"), **privacy)
+    assert_pooled(table_of(result.history), tables, describe_model("Poisson", standardErrors="Robust"))
+    assert "because the counts are overdispersed" in result.history[0].details.estimates.note
+    assert result.warnings == ()
+
+
+def test_rare_counts_that_cluster_get_robust_errors_although_their_deviance_is_low():
+    random = np.random.default_rng(0)
+    tables = {"a": pd.DataFrame({"y": 3 * random.poisson(0.05, 2000), "age": random.normal(size=2000)})}
+    options = {"family": "Poisson", "outcome": "y", "predictors": [{"name": "age"}]}
+    assert fit_pooled(tables, options).deviance < 2000
+    assert_pooled(table_of(run(tables, options).history), tables, options | {"standardErrors": "Robust"})
+
+
+def test_overdispersed_counts_are_scaled_if_a_site_sends_no_residuals(monkeypatch):
+    monkeypatch.setattr(participant, "OFFERS_RESIDUALS", "unknown")
     table = hospitals("Poisson")["a"]
-    result = run({"a": table.assign(y=4 * table.y)}, describe_model("Poisson"))
-    assert [warning.reason for warning in result.warnings] == ["Overdispersion"]
-    assert "Caution: 'y' varies more" in result.history[0].details.estimates.note
+    tables, options = {"a": table.assign(y=4 * table.y)}, describe_model("Poisson")
+    expected = fit_pooled(tables, options)
+    errors = table_of(run(tables, options).history).columns["std. error"]
+    np.testing.assert_allclose(errors, expected.bse * np.sqrt(expected.deviance / expected.df_resid), rtol=1e-6)
 
 
 def test_a_column_far_from_zero_keeps_its_precision():
@@ -113,6 +133,7 @@ def test_a_step_that_overshoots_is_halved():
     tables = hospitals("Poisson")
     tables = {site: t.assign(y=np.where(t.index < 8, 5000, t["y"]), outbreak=t.index < 8) for site, t in tables.items()}
     options = {"family": "Poisson", "outcome": "y", "predictors": [{"name": "age"}, {"name": "outbreak"}]}
+    options["standardErrors"] = "Model"
     assert_pooled(table_of(run(tables, options).history), tables, options)
 
 

@@ -1,10 +1,12 @@
-"""Sites that do not belong together are named, and terms of the script mean the same at every site."""
+"""Sites that do not belong together fail the job, and terms of the script mean the same at every site."""
 
 import numpy as np
 import pandas as pd
 import pytest
+import yaml
 
 import fedjob
+from fedjob.api import Acceptance
 from harness.masking import MASKS
 from harness.regression import assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
@@ -14,42 +16,106 @@ SMOKING = "C(smoking, levels=['never', 'former', 'current'])"
 OF_SCRIPT = describe_model("Logistic", predictors=[], scriptTerms=True)
 
 
+def study(family, rows=(500, 500, 500)):
+    return {site: patients(family, seed, count) for seed, (site, count) in enumerate(zip("abcd", rows, strict=False))}
+
+
+def swap_smoking(table):
+    return table.smoking.replace({"never": "current", "current": "never"})
+
+
 @pytest.mark.parametrize(
     ("family", "change", "column"),
     [
         ("Cox", {"age": lambda t: 12 * t.age}, "age"),
+        ("Logistic", {"age": lambda t: t.age / 7}, "age"),
+        ("Logistic", {"age": lambda t: t.age + 1900}, "age"),
+        ("Logistic", {"age": lambda t: t.age.mask(t.index % 9 == 0, -999)}, "age"),
+        ("Linear", {"age": lambda t: t.age.mask(t.index % 3 == 0, 0)}, "age"),
+        ("Linear", {"age": 0}, "age"),
         ("Linear", {"y": lambda t: t.y / 7.5}, "y"),
         ("Poisson", {"years": lambda t: 365 * t.years}, "years"),
+        ("Poisson", {"years": lambda t: 52 * t.years}, "years"),
         ("Logistic", {"y": lambda t: ~t.y}, "y"),
-        ("Linear", {"smoking": "never"}, "smoking = never"),
     ],
 )
-def test_a_site_with_an_error_is_named(family, change, column):
-    tables = {site: patients(family, seed, 500) for seed, site in enumerate("abc")}
+def test_a_site_whose_units_or_codes_distort_an_estimate_fails_the_job_until_it_is_accepted(family, change, column):
+    tables, options = study(family), describe_model(family)
+    tables["c"] = tables["c"].assign(**change)
+    said = fail(tables, options)
+    assert said.startswith(f"SitesDiffer: {column!r}")
+    entries = yaml.safe_load(said.partition("add to spec: accept: ")[2])
+    result = run(tables, options, accept=[Acceptance(**entry) for entry in entries])
+    [difference] = [each for each in result.history[0].details.comparison.differences if each.distorts]
+    assert (difference.sites, result.warnings) == (("c",), ())
+    assert f"Caution: {difference.message}" in table_of(result.history).note
+
+
+@pytest.mark.parametrize("family", ["Logistic", "Cox"])
+@pytest.mark.parametrize("rows", [(500, 500), (5000, 300), (300, 5000), (200, 200, 20_000)], ids=str)
+def test_another_unit_is_found_without_a_majority_and_at_the_largest_site(family, rows):
+    tables = study(family, rows)
+    last = max(tables)
+    tables[last] = tables[last].assign(age=lambda t: 7 * t.age)
+    assert fail(tables, describe_model(family)).startswith("SitesDiffer: 'age'")
+
+
+def test_swapped_categories_fail_the_job():
+    tables = study("Linear", [1500] * 3)
+    tables = {site: t[(t.smoking != "current") | (t.index % 6 == 0)] for site, t in tables.items()}
+    tables["c"] = tables["c"].assign(smoking=swap_smoking)
+    assert "site: c, column: smoking}" in fail(tables, describe_model("Linear"))
+
+
+@pytest.mark.parametrize("rows", [300, 30_000])
+@pytest.mark.parametrize(("slope", "level"), [(1, 0), (1, 2), (0, 2), (3, 0), (-1, 1)])
+def test_a_childrens_hospital_completes_even_if_its_effects_differ(rows, slope, level):
+    random = np.random.default_rng(rows)
+    tables = {}
+    for site in "abc":
+        age = random.uniform(1, 16, rows) if site == "c" else random.normal(65, 10, rows)
+        risk = 0.04 * (slope * (age - 8) - 57) + level if site == "c" else 0.04 * (age - 65)
+        tables[site] = pd.DataFrame({"age": age, "y": risk + random.logistic(size=rows) > 0})
+    result = run(tables, describe_model("Logistic", predictors=[{"name": "age"}]))
+    assert {each.sites for each in result.history[0].details.comparison.differences} == {("c",)}
+    assert result.warnings == ()
+    assert "Caution" not in result.history[0].details.estimates.note
+
+
+@pytest.mark.parametrize(
+    ("family", "change"),
+    [
+        ("Linear", {"smoking": "never", "y": lambda t: t.y + 20}),
+        ("Logistic", {"y": False}),
+        ("Cox", {"age": lambda t: t.age + 273.15}),
+        ("Linear", {"age": lambda t: 12 * t.age, "y": lambda t: t.y + 8 * 11 * t.age / 15}),
+        ("Poisson", {"years": lambda t: 12 * t.years, "y": lambda t: 12 * t.y}),
+    ],
+    ids=["only non-smokers", "no events", "an origin that the strata absorb", "real values", "a long follow-up"],
+)
+def test_a_gross_difference_that_distorts_nothing_completes(family, change):
+    tables = study(family)
     result = run({**tables, "c": tables["c"].assign(**change)}, describe_model(family))
-    comparison = result.history[0].details.comparison
-    assert (comparison.differences[0].column, comparison.differences[0].sites) == (column, ("c",))
-    assert result.warnings[0].reason == "SitesDiffer"
-    assert column in comparison.columns
-    assert f"Caution: {comparison.differences[0].message}" in table_of(result.history).note
+    assert result.history[0].details.comparison.differences
+    assert result.warnings == ()
 
 
 @pytest.mark.parametrize(("family", "column"), [("Cox", "y"), ("Linear", "old")])
 def test_reversed_codes_with_equal_shares_are_found_by_their_associations(family, column):
     tables = {site: patients(family, 7 * seed) for seed, site in enumerate("abc")}
+    if column == "old":
+        tables = {site: t.assign(y=t.y + 10 * (t.age + 4 * t.years > 71)) for site, t in tables.items()}
     tables = {site: t.assign(**{column: (t.age + 4 * t.years > 71) ^ (site == "c")}) for site, t in tables.items()}
     predictors = [{"name": name} for name in ("age", column) if name != "y"]
-    [warning] = run(tables, describe_model(family, predictors=predictors)).warnings
-    assert warning.message.startswith(f"{column!r} appears to be reversed at c,")
+    said = fail(tables, describe_model(family, predictors=predictors))
+    assert said.startswith(f"SitesDiffer: {column!r}")
+    assert said.count("site: c") == said.count("site: ") == 1
 
 
-def test_sites_with_the_same_rows_are_named():
+def test_sites_with_the_same_rows_fail_the_job():
     tables, options = hospitals("Linear"), describe_model("Linear")
-    [warning] = run({**tables, "c": tables["a"][::-1]}, options).warnings
-    assert warning.message.startswith("a, c have the same rows")
-    masked = run(dict.fromkeys("abc", tables["a"]), options, privacy=MASKS)
-    assert masked.warnings[0].message.startswith("a, b, c have the same rows")
-    assert "not compared" in masked.history[0].details.comparison.skipped
+    assert "a, c have the same rows" in fail({**tables, "c": tables["a"][::-1]}, options)
+    assert "a, b, c have the same rows" in fail(dict.fromkeys("abc", tables["a"]), options, privacy=MASKS)
 
 
 def expand(formula, **context):

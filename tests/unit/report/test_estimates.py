@@ -94,6 +94,18 @@ def test_terminal_and_report_lead_with_the_authors_table(tmp_path):
     assert unquote(saved) == (tmp_path / "forest.svg").read_text()
 
 
+def test_the_estimate_within_sites_is_beside_the_pooled_one_everywhere(tmp_path):
+    within = (Estimate("age", "age", value=math.nan), NEVER, replace(CURRENT, value=0.5, low=0.25, high=0.75))
+    report = page.write_reports(write_fit(tmp_path, replace(MODEL, within_sites=within))).read_text()
+    for text in (show(tmp_path), show(tmp_path, 40), report, (tmp_path / "forest.svg").read_text()):
+        assert [
+            each for each in ("Within sites", "5.00 (2.50", "0.50 (0.25", "not estimable") if each not in text
+        ] == []
+    saved = pd.read_csv(tmp_path / "estimates.csv", index_col=0)
+    assert saved.loc["smoking=current", ["estimate", "estimate within sites"]].tolist() == [5, 0.5]
+    assert saved["estimate within sites"].isna().tolist() == [True, True, False]
+
+
 def test_the_result_lacks_an_omitted_site_although_it_missed_no_round(tmp_path):
     assert CompleteRun(write_fit(tmp_path)).missing_sites == ("west",)
 

@@ -9,7 +9,7 @@ import pytest
 from sklearn import metrics
 
 import fedjob
-from fedjob.api import Privacy
+from fedjob.api import Acceptance, Privacy
 from fedjob.tabular.boosted_trees.rows import Rows
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, divided, run, table
@@ -102,7 +102,32 @@ def test_a_tree_begins_again_if_the_rows_of_a_site_change():
     result, _ = run(changing(), rounds=1, faults=within_tree(0, Crash("b")))
     fewer = {name: SITES["b"][name][1:] for name in ("features", "labels")}
     assert result.file == run(SITES | {"b": fewer}, rounds=1)[0].file
-    assert ["the rows of b" in each.message for each in result.warnings if each.reason == "DataChanged"] == [True]
+    assert result.warnings == ()
+
+
+def test_a_site_that_restarts_with_another_split_of_its_rows_fails_the_job():
+    def split_randomly():
+        order = np.random.default_rng(next(starts)).permutation(len(own["labels"]))
+        held_out, training = np.split(order, [30])
+        validation = own["features"][held_out], own["labels"][held_out]
+        return {"features": own["features"][training], "labels": own["labels"][training], "validation": validation}
+
+    starts, own = itertools.count(), SITES["b"]
+    sites, faults = SITES | {"b": split_randomly}, within_tree(1, Crash("b"))
+    with pytest.raises(fedjob.JobFailed, match="b has divided the same rows differently") as caught:
+        run(sites, faults=faults)
+    assert caught.value.reason == "SplitChanged"
+    assert run(sites, faults=faults, accept=[Acceptance(reason="SplitChanged", site="b")])[0].warnings == ()
+
+
+def test_a_model_without_any_split_fails_the_job():
+    with pytest.raises(fedjob.JobFailed, match="would predict a constant"):
+        run(SITES, {"minChildWeight": 1000})
+
+
+def test_a_site_need_not_have_validation_rows():
+    result, _ = run(SITES | {"b": SITES["b"] | {"validation": None}})
+    assert (result.warnings, result.history[-1].details.curves.sites) == ((), ("a", "c"))
 
 
 @pytest.mark.integration
@@ -168,12 +193,6 @@ def test_withheld_metrics_leave_the_model_as_it_is():
 def test_a_loss_cannot_be_maximized():
     with pytest.raises(ValueError, match="a lower rmse is better"):
         run(SITES, workflow={"stopWhen": {"metric": "rmse", "goal": "Maximize", "patienceRounds": 2}})
-
-
-def test_a_site_without_validation_rows_is_named():
-    result, _ = run(SITES | {"b": SITES["b"] | {"validation": None}}, rounds=1)
-    assert result.history[-1].details.curves.sites == ("a", "c")
-    assert result.warnings[0].message.startswith("only train_loss includes b;")
 
 
 @pytest.mark.integration

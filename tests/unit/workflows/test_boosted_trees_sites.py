@@ -1,4 +1,4 @@
-"""Boosted trees on sites that differ: their own metrics, warnings, and sites that arrive after the first tree."""
+"""Boosted trees on sites that differ: their own metrics, defects, and sites that arrive after the first tree."""
 
 import itertools
 import logging
@@ -9,6 +9,7 @@ import pytest
 from sklearn import datasets, metrics
 
 import fedjob
+from fedjob.api import Acceptance
 from fedjob.errors import PeerFailed
 from fedjob.tabular.boosted_trees.site.trainer import BoostingSite
 from fedjob.tabular.boosted_trees.tasks import Sites
@@ -17,12 +18,13 @@ from harness.boosting import OBJECTIVES, calm, run
 from harness.masking import MASKS
 
 FINE = {"bins": 64}
+ACCEPT = [Acceptance(reason="SitesDiffer")]
 
 
-def patients(seed, rows=500, objective="Binary"):
+def patients(seed, rows=500, objective="Binary", ages=(18, 90)):
     """Return a site's arguments of `train_trees`."""
     random = np.random.default_rng(seed)
-    age, creatinine = random.integers(18, 90, rows), random.lognormal(0, 0.35, rows).round(2)
+    age, creatinine = random.integers(*ages, rows), random.lognormal(0, 0.35, rows).round(2)
     risk = (age - 54) / 15 + 3 * np.log(creatinine) + random.logistic(size=rows)
     labels = {"Binary": risk > 0, "MultiClass": np.digitize(risk, [-1, 1]), "Regression": 100 + 8 * risk}[objective]
     features = pd.DataFrame({"age": age, "creatinine": creatinine})
@@ -42,8 +44,9 @@ def differences(result):
     return [(each.column, each.kind, each.sites) for one in found if one for each in one.differences]
 
 
-def warned(result, reason):
-    return [each.message for each in result.warnings if each.reason == reason]
+def distortions(result):
+    found = (record.details.comparison for record in result.history)
+    return [(each.column, each.sites) for one in found if one for each in one.differences if each.distorts]
 
 
 @pytest.mark.sample(1)
@@ -80,11 +83,34 @@ def test_a_site_that_withholds_its_metrics_has_none_but_the_others_do(monkeypatc
 def test_another_unit_is_named_without_any_figure_even_if_the_server_restarts():
     sites = hospitals()
     sites["b"] = changed(sites["b"], creatinine=lambda own: own.creatinine * 88.4)
-    result, steps = calm(sites)
-    message = "'creatinine' has much larger values at b, unlike at the other sites; check the unit"
-    assert (warned(result, "SitesDiffer"), differences(result)) == ([message], [("creatinine", "Larger", ("b",))])
-    again, _ = run(sites, faults=Faults(kill_before=frozenset(steps.values())))
+    with pytest.raises(fedjob.JobFailed, match=r"'creatinine' .* at b, .*site: b, column: creatinine"):
+        run(sites)
+    accept = [Acceptance(reason="SitesDiffer", site="b", column="creatinine")]
+    result, steps = calm(sites, accept=accept)
+    assert (result.warnings, differences(result)) == ((), [("creatinine", "Larger", ("b",))])
+    again, _ = run(sites, faults=Faults(kill_before=frozenset(steps.values())), accept=accept)
     assert (again.warnings, differences(again)) == (result.warnings, differences(result))
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_an_unknown_unit_is_found_by_the_labels(objective):
+    sites = hospitals(objective)
+    sites["b"] = changed(sites["b"], creatinine=lambda own: own.creatinine * 5.5)
+    result, _ = run(sites, OBJECTIVES[objective] | FINE, rounds=1, accept=ACCEPT)
+    assert distortions(result) == [("creatinine", ("b",))]
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_children_a_marker_and_a_unit_that_the_labels_ignore_do_no_harm(objective):
+    sites = hospitals(objective) | {"children": patients(9, objective=objective, ages=(1, 17))}
+    sites = {site: changed(own, height=lambda rows: 160 + rows.index % 21) for site, own in sites.items()}
+    sites["a"] = changed(sites["a"], height=lambda own: own.height / 100)
+    sites["b"] = changed(sites["b"], creatinine=lambda own: own.creatinine.mask(own.index % 5 == 0, -999))
+    result, _ = run(sites, OBJECTIVES[objective] | FINE, rounds=1)
+    assert {column for column, *_ in differences(result)} >= {"height", "creatinine"}
+    assert result.warnings == ()
 
 
 @pytest.mark.sample(1)
@@ -97,8 +123,8 @@ def test_reversed_labels_are_named_without_validation_rows(options, rows):
     objective = options.get("objective", "Binary")
     own = patients(9, rows, objective)
     reversed_labels = {"features": own["features"], "labels": own["labels"].max() - own["labels"].astype(int)}
-    result, _ = run(hospitals(objective) | {"c": reversed_labels}, options, rounds=1)
-    assert differences(result) == [("label", "Reversed", ("c",))]
+    result, _ = run(hospitals(objective) | {"c": reversed_labels}, options, rounds=1, accept=ACCEPT)
+    assert distortions(result) == [("label", ("c",))]
 
 
 @pytest.mark.nightly
@@ -108,7 +134,7 @@ def test_reversed_labels_of_the_only_large_site_are_not_blamed_on_the_others(sta
     first, *others = np.split(np.random.RandomState(0).permutation(len(x)), starts)
     sites = {f"s{at}": {"features": x[rows], "labels": target[rows] > 140} for at, rows in enumerate(others)}
     sites["large"] = {"features": x[first], "labels": target[first] <= 140}
-    assert differences(run(sites, FINE, rounds=1)[0]) == [("label", "Reversed", ("large",))]
+    assert differences(run(sites, FINE, rounds=1, accept=ACCEPT)[0]) == [("label", "Reversed", ("large",))]
 
 
 @pytest.mark.sample(2)
@@ -125,7 +151,7 @@ def test_sites_with_a_third_each_of_the_only_feature_raise_no_alarm(seed):
 def test_labels_in_another_unit_are_named():
     sites = hospitals("Regression")
     sites["a"] = sites["a"] | {"labels": sites["a"]["labels"] / 18}
-    assert differences(run(sites, OBJECTIVES["Regression"], rounds=1)[0]) == [("label", "Smaller", ("a",))]
+    assert distortions(run(sites, OBJECTIVES["Regression"], rounds=1, accept=ACCEPT)[0]) == [("label", ("a",))]
 
 
 @pytest.mark.integration
@@ -160,7 +186,7 @@ def arriving_late(monkeypatch):
         return real(site, task)
 
     monkeypatch.setattr(BoostingSite, "answer", answer)
-    return lambda own: run(hospitals() | {"d": own}, FINE, rounds=3)[0]
+    return lambda own, **more: run(hospitals() | {"d": own}, FINE, rounds=3, **more)[0]
 
 
 @pytest.mark.nightly
@@ -176,24 +202,25 @@ def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
     [lambda own: own.age % 18, lambda own: own.age.mask(own.index % 10 == 0, 120), lambda own: 50 + own.age / 100],
     ids=["all outside", "one value outside", "within one bin"],
 )
-def test_a_late_site_whose_values_the_bins_cannot_tell_apart_is_named(arriving_late, age):
-    (message,) = warned(arriving_late(changed(patients(9), age=age)), "BinsDoNotFit")
-    assert message.startswith("the bins of 'age' were found without the rows of d,")
+def test_a_late_site_whose_values_the_bins_cannot_tell_apart_fails_the_job(arriving_late, age):
+    with pytest.raises(fedjob.JobFailed, match="the bins of 'age' were found without the rows of d,"):
+        arriving_late(changed(patients(9), age=age))
 
 
 @pytest.mark.integration
 def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
     own = patients(9)
     own = {"features": own["features"].assign(creatinine=own["features"].creatinine * 88.4), "labels": ~own["labels"]}
-    assert differences(arriving_late(own)) == [("label", "Reversed", ("d",)), ("creatinine", "Larger", ("d",))]
+    result = arriving_late(own, accept=[*ACCEPT, Acceptance(reason="BinsDoNotFit", column="creatinine")])
+    assert distortions(result) == [("label", ("d",)), ("creatinine", ("d",))]
 
 
 @pytest.mark.nightly
-def test_a_late_site_that_no_longer_counts_its_values_takes_part_with_a_warning(arriving_late, monkeypatch):
+def test_a_late_site_that_no_longer_counts_its_values_takes_part(arriving_late, monkeypatch):
     monkeypatch.setattr(BoostingSite, "_are_cuts_open", lambda *_: False)
     result = arriving_late(patients(9))
     assert result.history[-1].contributors == tuple("abcd")
-    assert ["without the rows of d, and may not" in each for each in warned(result, "BinsDoNotFit")] == [True]
+    assert result.warnings == ()
 
 
 @pytest.mark.nightly
@@ -204,7 +231,6 @@ def test_the_bins_are_found_again_if_the_only_site_restarts_with_other_rows():
     sites = {"a": lambda: children if next(starts) else adults}
     result, _ = run(sites, FINE, rounds=3, faults=Faults(crashes={step: Crash("a")}))
     assert result.params["cuts"].tolist() == run({"a": children}, FINE)[0].params["cuts"].tolist()
-    assert not warned(result, "BinsDoNotFit")
 
 
 def test_categories_that_are_numbers_count_as_their_values_whatever_their_order():
@@ -255,6 +281,6 @@ def test_roots_in_other_units_than_the_round_needs_are_asked_for_again(error, mo
 
 
 def test_sites_with_the_same_rows_are_named():
-    result, _ = run({**hospitals(), "c": patients(0)}, OBJECTIVES["Binary"])
+    result, _ = run({**hospitals(), "c": patients(0)}, OBJECTIVES["Binary"], accept=ACCEPT)
     assert differences(result) == [("all columns", "SameRows", ("a", "c"))]
     assert result.history[0].details.comparison.columns == ("age", "creatinine")

@@ -69,6 +69,15 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "Set or raise bufferClip in spec.model.exchange.filters.",
     ),
     # Statistics, regression and trees
+    "BinsDoNotFit": DefectKind(
+        "The bins of boosted trees were chosen without a site's rows, and cannot tell its values apart.",
+        "Resume the job with every site present from the start, so that the bins are found again.",
+        subject="column",
+    ),
+    "SplitChanged": DefectKind(
+        "A site validates boosted trees on rows from which some of them were grown.",
+        "Seed the script's split. Resume the job if that restores the first split; otherwise start a new one.",
+    ),
     "SitesDiffer": DefectKind(
         "A site's units, codes or markers for missing values distort the result, or sites have the same rows.",
         "Check that site's file, units, codes and missing-value markers.",

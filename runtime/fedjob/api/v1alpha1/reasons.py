@@ -519,6 +519,10 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "All training rows of a BoostedTrees job have the same label.",
                 "Check how the script maps the labels to 0 and 1, then submit the job again.",
             ),
+            "NoSplit": Reason(
+                "No tree of a BoostedTrees job has a split, so the model would predict a constant.",
+                "Check the features and labels, or lower minChildWeight or minSplitLoss, then resume the job.",
+            ),
             "DataChanged": Reason(
                 "The rows of a site changed during a Regression job, or during a BoostedTrees job repeatedly or under "
                 "secure aggregation.",

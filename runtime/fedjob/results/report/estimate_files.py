@@ -21,6 +21,8 @@ def render_files(estimates: Estimates) -> dict[str, str]:
 def _write_estimates(estimates: Estimates) -> str:
     """Return one rectangle, which any program reads. Each row repeats the facts of the model."""
     rows = [_list_cells(effect, estimates) for effect in estimates.effects]
+    for row, effect in zip(rows, estimates.within_sites, strict=False):
+        row |= {f"{name} within sites": cell for name, cell in _list_numbers(effect, estimates).items()}
     return write_rows([rows[0].keys(), *(row.values() for row in rows)])
 
 
@@ -29,18 +31,24 @@ def _list_cells(effect: Estimate, estimates: Estimates) -> dict[str, CsvCell]:
         "term": effect.term,
         "predictor": effect.predictor,
         "category": effect.category,
-        format_heading(estimates): typeset_minus(format_effect(effect, estimates)),  # a hyphen would begin a formula
-        "p (rounded)": format_p(effect, estimates),
-        "estimate": effect.value,
-        "lower": effect.low,
-        "upper": effect.high,
-        "p": effect.p,
+        **_list_numbers(effect, estimates),
         "model": estimates.title,
         "n": estimates.rows,
         "events": estimates.events,
         "sites": len(estimates.sites),
         "omitted sites": name_omitted(estimates),
         "note": estimates.note,
+    }
+
+
+def _list_numbers(effect: Estimate, estimates: Estimates) -> dict[str, CsvCell]:
+    return {
+        format_heading(estimates): typeset_minus(format_effect(effect, estimates)),  # a hyphen would begin a formula
+        "p (rounded)": format_p(effect, estimates),
+        "estimate": effect.value,
+        "lower": effect.low,
+        "upper": effect.high,
+        "p": effect.p,
     }
 
 

@@ -1,13 +1,15 @@
 """The authors' table of one fitted model, or of several side by side: its rows, and whom it describes."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from typing import NamedTuple
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from fedjob.base.text.formatting import count_text, plural
 from fedjob.results.report.estimate_text import format_effect, format_heading, format_p
 from fedjob.results.report.tables import TextRow, TextTable
 from fedjob.telemetry.records import Estimate, Estimates
+
+WITHIN_SITES: Final = "Within sites"
 
 
 @dataclass(frozen=True)
@@ -28,10 +30,26 @@ class _Group(NamedTuple):
 
 
 def tabulate_estimates(estimates: Estimates) -> TextTable:
-    """Return the table of a model."""
-    rows = tuple(format_row(row, [estimates]) for row in arrange_rows([estimates]))
+    """Return the table of a model, with two more columns for any estimate within sites."""
+    models = list_fits(estimates)
+    rows = tuple(format_row(row, models) for row in arrange_rows(models))
+    columns = tuple(name for heading in name_fits(estimates) for name in (heading, "p"))
     notes = (f"{describe_sample(estimates)}.", describe_omitted(estimates), estimates.note)
-    return TextTable(estimates.title, (format_heading(estimates), "p"), rows, tuple(filter(None, notes)))
+    return TextTable(estimates.title, columns, rows, tuple(filter(None, notes)))
+
+
+def list_fits(estimates: Estimates) -> list[Estimates]:
+    """Return the pooled model, followed by that within sites if there is one."""
+    if not estimates.within_sites:
+        return [estimates]
+    return [estimates, replace(estimates, effects=estimates.within_sites)]
+
+
+def name_fits(estimates: Estimates) -> list[str]:
+    """Return the heading of each model of `list_fits`."""
+    if not estimates.within_sites:
+        return [format_heading(estimates)]
+    return [f"Pooled {format_heading(estimates)}", WITHIN_SITES]
 
 
 def arrange_rows(models: Sequence[Estimates]) -> Iterator[Row]:

@@ -10,10 +10,10 @@ from rich.cells import cell_len
 
 from fedjob.base.text.formatting import name_text
 from fedjob.results.report.estimate_text import format_effect, format_heading, format_p, is_reference, typeset_minus
-from fedjob.results.report.estimates import Row, arrange_rows, describe_sample
+from fedjob.results.report.estimates import WITHIN_SITES, Row, arrange_rows, describe_sample, list_fits
 from fedjob.results.report.forest_scale import Span, fit_axis, locate
 from fedjob.results.report.picture import Axis, draw_frame, draw_text, find_colour
-from fedjob.telemetry.records import Estimates
+from fedjob.telemetry.records import Estimate, Estimates
 
 # In pixels.
 _MARGIN: Final = 16
@@ -43,8 +43,11 @@ class _Columns:
 
 
 def draw_forest(estimates: Estimates) -> str:
-    """Return the picture. An arrow marks an interval that leaves the axis, and an open square a reference."""
-    rows = list(arrange_rows([estimates]))
+    """Return the picture. An arrow marks an interval that leaves the axis, and an open square a reference.
+
+    An estimate within sites is a diamond below the pooled one.
+    """
+    rows = list(arrange_rows(list_fits(estimates)))
     columns = _place_columns(rows, estimates)
     title = _wrap(estimates.title, _TITLE_CHARACTERS)
     parts = list(_draw_lines(_MARGIN, _MARGIN + _LINE, title, f'font-size="13" {_BOLD}'))
@@ -54,18 +57,21 @@ def draw_forest(estimates: Estimates) -> str:
     bottom = top
     for row in rows:
         parts += _draw_row(row, estimates, columns, bottom + _ROW_GAP + _LINE)
-        bottom += _ROW_GAP + _LINE * len(_wrap(row.label))
+        bottom += _ROW_GAP + _LINE * max(len(_wrap(row.label)), len(_list_drawn(row)))
     bottom += _LINE
 
     axis = _draw_axis(estimates, columns.axis, top, bottom)
     width = max(columns.p, _MARGIN + round(1.2 * _measure(title))) + _MARGIN
+    if estimates.within_sites:
+        parts += _draw_legend(bottom + 35)
     return draw_frame([*axis, *parts], width, bottom + 36 + _MARGIN, f"Forest plot: {estimates.title}")
 
 
 def _place_columns(rows: Iterable[Row], estimates: Estimates) -> _Columns:
     labels = [line for row in rows for line in _wrap(row.label)]
-    effects = [format_effect(effect, estimates) for effect in estimates.effects]
-    start = 2 * _MARGIN + _INDENT + _measure(["Predictor", *labels])
+    effects = [format_effect(effect, estimates) for effect in (*estimates.effects, *estimates.within_sites)]
+    legend = [WITHIN_SITES] if estimates.within_sites else []
+    start = 2 * _MARGIN + _INDENT + _measure(["Predictor", *labels, *legend])
     end = start + _PLOT_WIDTH
     effect = end + _MARGIN + _measure([format_heading(estimates), *effects])
     return _Columns(fit_axis(estimates, start, end), effect, effect + _P_WIDTH)
@@ -95,17 +101,31 @@ def _draw_head(estimates: Estimates, columns: _Columns, rule: int) -> Iterator[s
 
 def _draw_row(row: Row, estimates: Estimates, columns: _Columns, baseline: int) -> Iterator[str]:
     yield from _draw_lines(_MARGIN + _INDENT * row.is_category, baseline, _wrap(row.label))
-    middle = baseline - 4
-    for effect in filter(None, row.effects):
-        yield draw_text(columns.effect, baseline, typeset_minus(format_effect(effect, estimates)), _RIGHT, "--ink")
-        yield draw_text(columns.p, baseline, format_p(effect, estimates), _RIGHT, "--ink")
+    for at, effect in enumerate(_list_drawn(row)):
+        line = baseline + at * _LINE
+        middle = line - 4
+        yield draw_text(columns.effect, line, typeset_minus(format_effect(effect, estimates)), _RIGHT, "--ink")
+        yield draw_text(columns.p, line, format_p(effect, estimates), _RIGHT, "--ink")
         if is_reference(effect):
             yield _draw_square(columns.axis.at(0), middle, find_colour("--paper"))
         else:
-            yield from _draw_span(locate(effect, estimates), columns.axis, middle)
+            yield from _draw_span(locate(effect, estimates), columns.axis, middle, is_within=at > 0)
 
 
-def _draw_span(span: Span, axis: Axis, y: int) -> Iterator[str]:
+def _list_drawn(row: Row) -> list[Estimate]:
+    """Return the effects that get a line each. Both fits have the same reference."""
+    effects = list(filter(None, row.effects))
+    return effects[:1] if any(map(is_reference, effects)) else effects
+
+
+def _draw_legend(baseline: int) -> Iterator[str]:
+    yield _draw_square(_MARGIN + 4, baseline - _LINE - 4, _INK)
+    yield draw_text(_MARGIN + _INDENT, baseline - _LINE, "Pooled", "", "--ink")
+    yield _draw_diamond(_MARGIN + 4, baseline - 4)
+    yield draw_text(_MARGIN + _INDENT, baseline, WITHIN_SITES, "", "--ink")
+
+
+def _draw_span(span: Span, axis: Axis, y: int, *, is_within: bool) -> Iterator[str]:
     if math.isnan(span.value):
         return
     if span.low <= span.high:  # neither is NaN
@@ -116,7 +136,12 @@ def _draw_span(span: Span, axis: Axis, y: int) -> Iterator[str]:
     if any(position > axis.high for position in span):
         yield f'<path d="M{axis.end + 2} {y}l-7 -3.5v7z" fill="{_INK}"/>'
     if axis.low <= span.value <= axis.high:
-        yield _draw_square(axis.at(span.value), y, _INK)
+        x = axis.at(span.value)
+        yield _draw_diamond(x, y) if is_within else _draw_square(x, y, _INK)
+
+
+def _draw_diamond(x: float, y: int) -> str:
+    return f'<path d="M{x:.1f} {y - 5}l5 5l-5 5l-5 -5z" fill="{_INK}"/>'
 
 
 def _draw_square(x: float, y: int, fill: str) -> str:

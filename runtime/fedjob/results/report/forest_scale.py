@@ -50,7 +50,7 @@ def fit_axis(estimates: Estimates, start: float, end: float) -> Axis:
 
 
 def _choose_positions(estimates: Estimates) -> list[float]:
-    spans = [locate(effect, estimates) for effect in estimates.effects]
+    spans = [locate(effect, estimates) for effect in (*estimates.effects, *estimates.within_sites)]
     widths = [span.high - span.low for span in spans if 0 < span.high - span.low < math.inf]
     widest = _MOST_DECADES if estimates.ratio else _MOST_WIDTHS * median_high(widths or [0])
     farthest = _FARTHEST_DECADE if estimates.ratio else _FARTHEST

@@ -136,11 +136,11 @@ def _estimates(estimates: records.Estimates, width: int) -> Iterator[Table | Tex
     """Yield the first rows of the authors' table, and its notes."""
     table = tabulate_estimates(estimates)
     rows = table.rows[: SUMMARY_NAMED_ROWS.value]
-    effects, p = (Column(name, tuple(row.cells[at] for row in rows)) for at, name in enumerate(table.columns))
-    longest = max(width - _frameless_room([effects, p]) - _GAP, 12)
+    columns = [Column(name, tuple(row.cells[at] for row in rows)) for at, name in enumerate(table.columns)]
+    longest = max(width - _frameless_room(columns[:2]) - _GAP, 12)
     names = Column("", tuple(name_text(row.indented_label, longest) for row in rows))
     yield Text(table.title)
-    yield from _fit_columns(names, [effects, p], width)
+    yield from _fit_columns(names, columns, width)
     if more := len(table.rows) - len(rows):
         yield Text(f"Not shown: {plural(more, 'row')}; see the report.", style="dim")
     yield from map(Text, table.notes)

@@ -34,14 +34,18 @@ class Table:
 
     def fingerprint(self) -> bytes:
         """Return bytes that change with the values, but not with the order of rows or columns."""
+        return self.add_hashes(self.labels, self.weights).to_bytes(8)
+
+    def add_hashes(self, *further: Block) -> int:
+        """Return the sum of a hash of each row, modulo 2⁶⁴. further: float64 columns besides the features."""
         columns: list[Block] = [self.columns[name].view(np.uint32) for name in sorted(self.columns)]
         hashes = np.full(len(self.labels), _MIX)
-        columns += [self.labels.view(np.uint64), self.weights.view(np.uint64)]
+        columns += [each.view(np.uint64) for each in further]
         for bits in columns:
             hashes ^= bits
             hashes *= _MIX
             hashes ^= hashes >> np.uint64(29)
-        return int(hashes.sum()).to_bytes(8)
+        return int(hashes.sum())
 
 
 def totals_size(objective: Objective, *, metrics: bool) -> int:
@@ -67,6 +71,14 @@ class Rows:
     def digest(self) -> bytes:
         """Digest of both tables."""
         return hashlib.sha256(b"".join(table.fingerprint() for table in self._tables)).digest()
+
+    @cached_property
+    def split(self) -> str:
+        """Checksums of all rows and of the validation rows, without weights, joined by a colon."""
+        hashes = [table.add_hashes(table.labels) for table in self._tables]
+        parts = (sum(hashes) % 2**64, hashes[-1])
+        # Hashed again, since the difference of two sums would be the hash of a row that was added.
+        return ":".join(hashlib.sha256(each.to_bytes(8)).hexdigest() for each in parts)
 
     @cached_property
     def _weight(self) -> Block:

@@ -9,6 +9,7 @@ server asks for these only the sites that have not sent them, or all if the expo
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -29,7 +30,7 @@ from ...tensors.tree import Block, Tree
 from ...workflows.encodings import Encoding, OpaqueBytes, bytes_in
 from ...workflows.peers import ServerPeers
 from ...workflows.requests import ANSWER
-from ..sums.cohort import SAME_ROWS_REMEDY, BeginAgain, Cohort, Query
+from ..sums.cohort import BeginAgain, Cohort, Query
 from ..sums.tasks import encoding, read_answer, write_answer
 from .ensemble import Ensemble
 from .exact_sums import DIGITS
@@ -43,10 +44,13 @@ COUNT = TaskKind("Count", returns=(ANSWER,), adds_upload=True)
 LOSS = TaskKind("Loss", returns=(ANSWER,), adds_upload=True)
 HISTOGRAM = TaskKind("Histogram", returns=(ANSWER,), adds_upload=True)
 TASK_KINDS = table(COLUMNS, COUNT, LOSS, HISTOGRAM)
+SPLIT = "split"  # in the meta of an answer to the roll call; see `Rows.split`
 NAME_LENGTH = 128
 _NAMED, _COUNTS = len(TOTALS) * DIGITS, math.prod(scores.SHAPE)  # the two parts of `Rows.totals`
 Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
 Exponent = Annotated[int, Field(ge=-400, le=400)]
+_SPLIT_LENGTH = 129  # two SHA-256 digests and a colon
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -86,10 +90,16 @@ def are_counts(sums: Block) -> bool:
     return bool(((sums >= 0) & (sums < 1 << 40)).all())
 
 
+def is_redivided(before: str, after: str) -> bool:
+    """Return whether two values of `Rows.split` are of the same rows, with other ones held out for validation."""
+    return before != after and before.partition(":")[0] == after.partition(":")[0]
+
+
 class Sites(Cohort):
     """The sites of one round of boosted trees. checksums: as last seen, in any round.
 
     rows: the number of each present site's training rows; 1 with secure aggregation.
+    splits: `Rows.split` of each present site that has validation rows, without masks.
     """
 
     def __init__(
@@ -99,6 +109,7 @@ class Sites(Cohort):
         self.checksums = dict(checksums)
         self.present: dict[str, Columns] = {}
         self.rows: dict[str, int] = {}
+        self.splits: dict[str, str] = {}
         self._kept: dict[tuple[str, Request, tuple[str, ...]], dict[str, Block]] = {}  # since the roll call
         self._sent_ahead: dict[tuple[TaskKind, Request], dict[str, Callable[[], Block | None]]] = {}
         self._summed = False  # since the roll call
@@ -124,6 +135,9 @@ class Sites(Cohort):
         self.present = {site: read(Columns, bytes_in(each.parts[ANSWER])) for site, each in answers.items()}
         self.introductions = {site: told.introduction for site, told in self.present.items()}
         self.rows = {site: int(each.num_examples) for site, each in answers.items()}
+        self.splits = {
+            site: str(each.meta[SPLIT])[:_SPLIT_LENGTH] for site, each in answers.items() if SPLIT in each.meta
+        }
         self._summed, self._kept, self._sent_ahead = False, {}, {}
         for site, answer in answers.items():
             if model is not None and request.paths and FIRST_SUMS in answer.parts:
@@ -183,8 +197,7 @@ class Sites(Cohort):
         if self.masked:
             super()._handle_changed_rows(site, checksum)
         self.checksums[site] = checksum
-        what = f"the rows of {site} changed in {round_text(self._round)}, so earlier trees may have seen its validation rows"
-        self._peers.warn("DataChanged", f"{what}; {SAME_ROWS_REMEDY}")
+        log.info("the rows of %s changed in %s", site, round_text(self._round))
         if self._summed:
             raise BeginAgain
 

@@ -12,6 +12,7 @@ from ...api.v1alpha1.workflows.regression import Family
 from ...tensors.tree import Block
 
 OUT_OF_RANGE: Final = 1e70  # as a deviance: the coefficients are too large to compute it
+_ROUNDING: Final = 1e-12  # relative error of a sum
 
 
 def sum_products(columns: Block, weights: Block | float = 1.0) -> Block:
@@ -94,6 +95,10 @@ class Cells:
     vetoes: Block
     counts: Block
 
+    def __add__(self, other: Cells) -> Cells:
+        """Return the cells of the rows of both."""
+        return Cells(self.vetoes + other.vetoes, self.counts + other.counts)
+
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the counts."""
         return np.concatenate([self.vetoes, pack_triangle(self.counts)])
@@ -139,6 +144,13 @@ class Survey:
         """Number of rows."""
         return float(self.products[0, 0])
 
+    def compute_moments(self) -> tuple[Block, Block]:
+        """Return the means of the centred columns, and their covariance, which is exactly 0 for a constant."""
+        shifts = self.products[0, 1:] / self.rows
+        covariance = self.products[1:, 1:] / self.rows - np.outer(shifts, shifts)
+        varies = covariance.diagonal() > _ROUNDING * shifts**2
+        return shifts, np.where(np.outer(varies, varies), covariance, 0)
+
     def is_possible(self, family: Family) -> bool:
         """Return whether some rows can have these counts."""
         most_events = math.inf if family == "Poisson" else self.rows
@@ -174,6 +186,10 @@ class Derivatives:
     deviance: float
     score: Block
     information: Block
+
+    def truncate(self, parameters: int) -> Derivatives:
+        """Return the sums of the first so many coefficients."""
+        return Derivatives(self.deviance, self.score[:parameters], self.information[:parameters, :parameters])
 
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the information."""

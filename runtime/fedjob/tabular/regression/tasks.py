@@ -11,6 +11,7 @@ from ...api.limits import REGRESSION_PARAMETERS, TERM_NAME
 from ...privacy.secure_aggregation.roster import to_json
 
 TERMS: Final = "terms"  # in the meta of an answer to the roll call
+OFFERS_RESIDUALS: Final = "offers_residuals"  # likewise: true if the site sends them for `adapts_errors`
 TermNames = Annotated[
     tuple[Annotated[str, Field(min_length=1, max_length=TERM_NAME.value, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")], ...],
     Field(max_length=REGRESSION_PARAMETERS.value),

@@ -104,6 +104,12 @@ class Cohort:
                 of_sites[site] = digits.decode(integers)
         return Sums(digits.decode(total), of_sites)
 
+    def ask_site(self, site: str, request: bytes, count: int) -> Block:
+        """Return one site's answer, as `add_up` does for all. Not under masks."""
+        assert not self.masked
+        [(_, integers)] = self.collect(Query(SUM, request), [count * digits.DIGITS], sites=[site])
+        return digits.decode(integers)
+
     def collect(
         self,
         query: Query,

@@ -95,7 +95,7 @@ class RegressionOptions(ThresholdOptions):
         default=None,
         exclude_if=is_unset,
         description="Model: from the information matrix. Robust: the sandwich estimator (HC0), with normal intervals. "
-        "Default: Robust with weights, else Model.",
+        "Default: Robust with weights and for overdispersed counts, else Model.",
     )
     site_effects: bool = Field(
         default=False,
@@ -103,7 +103,12 @@ class RegressionOptions(ThresholdOptions):
         "column totals, even with secure aggregation.",
     )
     confidence: float = Field(default=0.95, ge=0.5, lt=1, description="Level of the confidence intervals.")
-    max_iterations: int = Field(default=50, ge=2, le=200, description="Most steps of Newton's method.")
+    max_iterations: int = Field(
+        default=50,
+        ge=2,
+        le=200,
+        description="Most steps of Newton's method, including those of the estimate within sites.",
+    )
     min_count: int | None = Field(
         default=None,
         exclude_if=is_unset,
@@ -151,6 +156,11 @@ class RegressionOptions(ThresholdOptions):
     def is_robust(self) -> bool:
         """Whether the standard errors are robust."""
         return self.standard_errors == "Robust" if self.standard_errors else self.weights is not None
+
+    @property
+    def adapts_errors(self) -> bool:
+        """Whether the standard errors become robust if the counts are overdispersed."""
+        return self.family == "Poisson" and self.standard_errors is None and self.weights is None
 
     @property
     def strictest_count(self) -> int:
@@ -251,6 +261,8 @@ class Regression(Workflow):
         results = f"{when}, {RESULTS[Sends.CROSS_PRODUCTS]}"
         if options.family == "Cox":
             results += "; the number of events, but none of their times"
+        if options.is_robust or options.adapts_errors:
+            results += "; the same products, weighted by the squared residuals"
         if options.script_terms:
             results += "; the script adds further columns, whose names are never masked"
         return Disclosure(

@@ -16,6 +16,7 @@ from itertools import islice
 
 import numpy as np
 
+from ....api.defects import Defect
 from ....api.limits import HISTOGRAM_BYTES
 from ....api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesOptions
 from ....errors import JobFailed
@@ -27,7 +28,8 @@ from ....workflows.peers import ServerPeers
 from ...comparison import add_coverage, find_copies
 from .. import growth
 from ..ensemble import Ensemble, read_ensemble
-from ..tasks import HISTOGRAM, Request, Sites
+from ..tasks import HISTOGRAM, Request, Sites, is_redivided
+from .differences import by_feature
 from .scores import ask_totals, score
 from .survey import Findings, Survey, check_bins, find_bins
 
@@ -41,7 +43,7 @@ class State:
     """round: number of completed rounds. model: None before the first. checksums: see `Sites`.
 
     survey: a `Survey` as JSON, in a file that is written once; None before the first round.
-    binned: its checksums. exponents: of the last trees' units.
+    binned: its checksums. exponents: of the last trees' units. splits: see `Sites`, as last seen.
     """
 
     round: int
@@ -50,6 +52,7 @@ class State:
     survey: Tree | None = None
     binned: Mapping[str, int] = field(default_factory=dict)
     exponents: Sequence[int] = ()
+    splits: Mapping[str, str] = field(default_factory=dict)
 
 
 def start(_: object) -> State:
@@ -62,20 +65,22 @@ def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = Fals
     model = read_ensemble(s.model) if s.model else None
     while s.round < w.rounds:
         sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
-        model, s = sites.repeat_until_whole(partial(_boost, peers, sites, s, model, w.options))
+        model, s = sites.repeat_until_whole(partial(_boost, peers, sites, s, model, w))
         yield s
     if s.round == w.rounds and model is not None:
-        sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # it cannot fail the job
-        sites.repeat_until_whole(partial(_evaluate, peers, sites, model, len(peers.clients) if masked else 1))
+        sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # no absence can fail the job
+        sites.repeat_until_whole(partial(_evaluate, peers, sites, s, model, len(peers.clients) if masked else 1))
         yield replace(s, round=s.round + 1)
 
 
 def _boost(
-    peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, o: BoostedTreesOptions
+    peers: ServerPeers, sites: Sites, s: State, model: Ensemble | None, w: BoostedTrees
 ) -> tuple[Ensemble, State]:
     """Return the model with the trees of one more round, and the state after it."""
+    o = w.options
     sites.call_roll(model, final=False, exponents=s.exponents)
     features = _features(sites, model)
+    _check_splits(peers, sites, s)
     findings: Findings | None
     if model is None:
         blank = _blank(sites, features, o)
@@ -88,14 +93,29 @@ def _boost(
         model = replace(model, cuts=findings.cuts) if findings else model
     changed = [site for site, checksum in s.checksums.items() if sites.checksums[site] != checksum]
     details = replace(score(peers, sites, totals), changed_rows=tuple(sorted(changed)))
+    comparison = _publish(peers, sites, findings, features) if findings else None
     grown = _grow(sites, model, totals.exponents(), o)
-    if (grown.last_round().sizes == 1).all() and not len(model.sizes):
-        why = "no split gains anything; check the labels, or lower minChildWeight or minSplitLoss"
-        peers.warn("NoSplit", f"the first tree is a single leaf: {why}")
-    peers.describe(replace(details, comparison=_publish(peers, sites, findings, features)) if findings else details)
+    _check_growth(grown, is_last=s.round + 1 == w.rounds)
+    peers.describe(replace(details, comparison=comparison))
     if findings:
         s = replace(s, survey=opaque(json.dumps(to_json(findings.survey)).encode()), binned=findings.survey.checksums)
-    return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, list(totals.exponents()))
+    exponents = list(totals.exponents())
+    splits = {**s.splits, **sites.splits}
+    return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, exponents, splits)
+
+
+def _check_splits(peers: ServerPeers, sites: Sites, s: State) -> None:
+    """Raise JobFailed if a site validates on rows from which earlier trees were grown."""
+    redivided = [site for site, split in sites.splits.items() if is_redivided(s.splits.get(site, split), split)]
+    what = "has divided the same rows differently than before, so it would validate trees on their training rows"
+    peers.require_accepted(*(Defect("SplitChanged", f"{site} {what}", site) for site in redivided))
+
+
+def _check_growth(model: Ensemble, *, is_last: bool) -> None:
+    """Raise JobFailed if the model will ignore its features. Only several classes start from another base than the best."""
+    if (model.sizes == 1).all() and (is_last or model.objective != "MultiClass"):
+        remedy = "check the features and labels, or lower spec.workflow.options.minChildWeight or minSplitLoss"
+        raise JobFailed("NoSplit", f"no split gains anything, so the model would predict a constant; {remedy}")
 
 
 def _survey_new_rows(
@@ -125,25 +145,25 @@ def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedT
 
 
 def _publish(peers: ServerPeers, sites: Sites, findings: Findings, features: Sequence[str]) -> Comparison | None:
-    """Warn of what a survey has found, and return its record."""
+    """Return the record of a survey. Raises JobFailed if it has found a defect."""
     if sites.masked:
         log.info(site_differences.MASKED)
         return Comparison(skipped=site_differences.MASKED)
-    for message in findings.misfits:
-        peers.warn("BinsDoNotFit", message)
     if findings.differences is None:
+        peers.require_accepted(*findings.misfits)
         return None
     copies = find_copies({site: sites.checksums[site] for site in sites.present})
     comparison = site_differences.publish(peers, [*copies, *findings.differences])
-    columns = {name: {site: own[at] for site, own in findings.profiles.items()} for at, name in enumerate(features)}
-    return add_coverage(comparison, columns, sites.sites)
+    peers.require_accepted(*findings.misfits)  # second, because another unit also misses the bins
+    return add_coverage(comparison, by_feature(features, findings.profiles), sites.sites)
 
 
-def _evaluate(peers: ServerPeers, sites: Sites, model: Ensemble, least_sites: int) -> None:
+def _evaluate(peers: ServerPeers, sites: Sites, s: State, model: Ensemble, least_sites: int) -> None:
     details = Details()
     sites.call_roll(model, final=True)
     if len(sites.present) >= least_sites:
         _features(sites, model)
+        _check_splits(peers, sites, s)
         details = score(peers, sites, ask_totals(sites, model, metrics=True))
     peers.describe(replace(details, importance=dict(islice(model.importance().items(), _SHOWN_FEATURES))))
 

@@ -43,16 +43,16 @@ def _typical_values(intervals: Intervals) -> Block:
     return np.where(is_narrow, (low + high) / 2, np.clip(median, low, high))
 
 
-def in_features(
-    features: Sequence[str], profiles: Mapping[str, Sequence[Profile]], classes: Mapping[str, Block]
-) -> list[Difference]:
+def by_feature(features: Sequence[str], profiles: Mapping[str, Sequence[Profile]]) -> dict[str, dict[str, Profile]]:
+    """Return the sites' profiles by feature and site."""
+    return {name: {site: own[at] for site, own in profiles.items()} for at, name in enumerate(features)}
+
+
+def in_features(columns: Mapping[str, Mapping[str, Profile]], classes: Mapping[str, Block]) -> list[Difference]:
     """Return the differences that the sites' labels do not explain. classes: see `class_rows`; none in a regression."""
     shares = {site: rows[:, 0].sum(axis=1) / rows[:, 0].sum() for site, rows in classes.items()}
-    found = []
-    for at, name in enumerate(features):
-        column = {site: own[at] for site, own in profiles.items()}
-        found += [each for each in site_differences.compare(name, column) if not _is_label_skew(each, column, shares)]
-    return found
+    found = site_differences.compare_table(columns)
+    return [each for each in found if not _is_label_skew(each, columns[each.column], shares)]
 
 
 def _is_label_skew(difference: Difference, column: Mapping[str, Profile], shares: Mapping[str, Block]) -> bool:

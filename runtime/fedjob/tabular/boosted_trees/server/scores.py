@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ....api.v1alpha1.workflows.boosted_trees import Objective
-from ....base.text.formatting import names_text
 from ....telemetry import scores
 from ....telemetry.records import Details
 from ....tensors.tree import Block
@@ -68,10 +67,6 @@ def score(peers: ServerPeers, sites: Sites, totals: Totals) -> Details:
             peers.warn("ScoresIncomplete", f"the job has no pooled metrics, as {names} must withhold metrics")
         return Details(site_metrics=own)
     validating = [site for site, told in sites.present.items() if told.validates]
-    if validating and (lacking := sorted(sites.present.keys() - validating)):
-        peers.warn(
-            "NoValidationRows", f"only train_loss includes {names_text(lacking)}; pass validation= at every site"
-        )
     first, *others = totals.sums.values()
     return replace(_metrics(totals.objective, sum(others, first), validating), site_metrics=own)
 

@@ -8,10 +8,10 @@ arrives while the others are at work counts alone, and is compared with what the
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain
 
 import numpy as np
 
+from ....api.defects import Defect
 from ....api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions
 from ....base.text.formatting import names_text
 from ....telemetry.records import Difference
@@ -21,12 +21,11 @@ from .. import bin_fit, cuts, growth
 from ..bin_fit import Span
 from ..ensemble import Ensemble
 from ..tasks import COUNT, HISTOGRAM, Request, Sites, are_counts
-from . import differences
+from . import differences, distortion
 from .scores import ask_totals
 
 log = logging.getLogger(__name__)
 _KEPT_SITES = 8  # the largest, whose profiles are in each checkpoint
-_REMEDY = "to find them again, resume the job with every site present"
 
 
 @dataclass(frozen=True)
@@ -43,7 +42,7 @@ class Survey:
 
 @dataclass(frozen=True)
 class Findings:
-    """The result of a survey. differences: None if the sites were not compared. misfits: warnings about the bins.
+    """The result of a survey. differences: None if the sites were not compared. misfits: the defects of the bins.
 
     profiles: of each feature at the compared sites.
     """
@@ -51,7 +50,7 @@ class Findings:
     cuts: Block
     survey: Survey
     differences: Sequence[Difference] | None = None
-    misfits: Sequence[str] = ()
+    misfits: Sequence[Defect] = ()
     profiles: Mapping[str, Sequence[Profile]] = field(default_factory=dict)
 
 
@@ -75,22 +74,17 @@ def check_bins(sites: Sites, model: Ensemble, survey: Survey, new: Sequence[str]
     """Return how some sites differ from those of the survey, and in which features the model's bins do not suit them."""
     profiles = {site: own for site, own in survey.profiles.items() if site not in new}
     unchecked = [site for site in new if not sites.present[site].counts]
-    misfits: dict[str, list[str]] = {}  # site -> features
+    misfits = []
     for site in (site for site in new if site not in unchecked):
         intervals = _count(sites, model, o.bins, [site])
         profiles |= differences.profiles_of(intervals, [site])
         features = zip(model.features, model.cuts, survey.spans or [None] * len(intervals), intervals, strict=True)
-        if names := [repr(name) for name, bins, span, own in features if not bin_fit.fits(bins, span, own)]:
-            misfits[site] = names
-    warnings = []
-    if misfits:
-        what = f"the bins of {names_text(list(dict.fromkeys(chain(*misfits.values()))), 8)}"
-        warnings.append(f"{what} were found without the rows of {names_text([*misfits], 8)}, and do not suit them")
+        if names := [name for name, bins, span, own in features if not bin_fit.fits(bins, span, own)]:
+            what = f"the bins of {names_text([repr(name) for name in names], 8)} were found without the rows of {site}"
+            misfits.append(Defect("BinsDoNotFit", f"{what}, and cannot tell its values apart", site, tuple(names)))
     if unchecked:
-        warnings.append(f"the bins were found without the rows of {names_text(unchecked, 8)}, and may not suit them")
-    return Findings(
-        model.cuts, survey, _compare(sites, model, profiles, o), [f"{each}; {_REMEDY}" for each in warnings], profiles
-    )
+        log.info("the bins were found without the rows of %s", names_text(unchecked))
+    return Findings(model.cuts, survey, _compare(sites, model, profiles, o), misfits, profiles)
 
 
 def _count(sites: Sites, model: Ensemble, bins: int, of: Sequence[str]) -> list[cuts.Intervals]:
@@ -113,19 +107,27 @@ def _compare(
     request = Request(paths=tuple(map(growth.Path, range(o.outputs))), exponents=totals.exponents())
     sums = sites.sums(HISTOGRAM, request, blank, (o.outputs, len(model.features), o.bins + 1, 2), growth.is_histogram)
     units = np.ldexp(1.0, request.exponents)
+    columns = differences.by_feature(model.features, profiles)
     if o.objective == "Regression":
         labels = {}
+        relations = {}
         for site in totals.scored:
             own, gradient = totals.of(site), sums[site][0, 0, :, 0].sum() * units[0]
             means = float(gradient / own["weight"]), own["train_loss"] / own["weight"]
             labels[site] = differences.label_profile(sites.rows[site], model.base, *means)
-        in_labels = differences.in_targets(labels)
-        return in_labels + differences.in_features(model.features, profiles, {})
+            gradients, weights = np.moveaxis(sums[site] * units, -1, 0)
+            deviations = np.array([labels[site].deviation])
+            relations[site] = distortion.relate(sites.rows[site], weights[0], -gradients, deviations)
+        in_features = distortion.judge_features(differences.in_features(columns, {}), columns, relations)
+        sound = distortion.select_sound(columns, in_features)
+        return distortion.judge_labels(differences.in_targets(labels), sound, relations) + in_features
     predicted = model.base if o.objective == "Binary" else 1 / o.outputs
     classes = {
         site: differences.class_rows(own * units, predicted, o.class_weights, sites.rows[site])
         for site, own in sums.items()
         if own[..., 1].any()
     }
-    in_labels = differences.in_classes(classes)
-    return in_labels + differences.in_features(model.features, profiles, classes)
+    relations = {site: distortion.relate_classes(own) for site, own in classes.items()}
+    in_features = distortion.judge_features(differences.in_features(columns, classes), columns, relations)
+    sound = distortion.select_sound(columns, in_features)
+    return distortion.judge_reversals(differences.in_classes(classes), sound) + in_features

@@ -82,7 +82,9 @@ class BoostingSite(Member[Request]):
         if task.kind != COLUMNS.name:
             return self._sums(task, request)
         parts = {ANSWER: self._columns(task, request), **self._first_sums(task, request)}
-        return self.report_present(task, parts, len(self._rows.training.labels))
+        is_scored = self._rows.validates and not self.config.withhold_metrics
+        meta = {tasks.SPLIT: self._rows.split} if is_scored and not self.is_masked else {}
+        return self.report_present(task, parts, len(self._rows.training.labels), **meta)
 
     @override
     def find_objection(self, task: Message, request: Request) -> str:

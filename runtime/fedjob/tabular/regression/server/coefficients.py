@@ -27,8 +27,17 @@ def tabulate(
 ) -> Table:
     """Return the estimates, standard errors, Wald intervals and ratios.
 
-    omitted: the job's other sites. cautions: reasons to doubt the result, which must stay with it in every file.
+    omitted: the job's other sites. cautions: accepted defects, which must stay with it in every file.
     """
+    return Table(
+        title=f"{options.family} regression of {options.outcome}",
+        columns=_compute_columns(fit, options),
+        rows=fit.terms,
+        note=_write_note(fit, sample, options, omitted, cautions),
+    )
+
+
+def _compute_columns(fit: Fit, options: RegressionOptions) -> dict[str, tuple[float, ...]]:
     estimates = fit.coefficients
     errors = np.sqrt(np.maximum(fit.covariance.diagonal(), 0))
     with np.errstate(divide="ignore", invalid="ignore"):  # a perfect linear fit has no error
@@ -45,12 +54,7 @@ def tabulate(
     if ratio := _RATIOS.get(options.family):
         with np.errstate(over="ignore"):
             columns |= {ratio: np.exp(estimates), "ratio lower": np.exp(low), "ratio upper": np.exp(high)}
-    return Table(
-        title=f"{options.family} regression of {options.outcome}",
-        columns={name: tuple(values.tolist()) for name, values in columns.items()},
-        rows=fit.terms,
-        note=_write_note(fit, sample, options, omitted, cautions),
-    )
+    return {name: tuple(values.tolist()) for name, values in columns.items()}
 
 
 def summarize(
@@ -66,7 +70,7 @@ def summarize(
 
     withheld: why the whole covariance matrix must not be published, or "".
     """
-    sentences = [_describe_cautions(cautions), *_describe_method(options), describe_empty_sites(sample, fit)]
+    sentences = [_describe_cautions(cautions), *_describe_method(fit, options), describe_empty_sites(sample, fit)]
     if incomplete := _describe_incomplete_rows(sample, options):
         sentences.append(f"Besides these rows, {incomplete}")
     covariance = (fit.covariance + fit.covariance.T) / 2
@@ -86,6 +90,23 @@ def summarize(
         terms=fit.terms,
         covariance=tuple(map(tuple, covariance.tolist())),
     )
+
+
+def add_within_sites(estimates: Estimates, within: Fit, options: RegressionOptions) -> Estimates:
+    """Return the pooled estimates with those within sites."""
+    table = Table("", _compute_columns(within, options), within.terms)
+    effects = []
+    for pooled in estimates.effects:
+        value = None if pooled.value is None else math.nan
+        effects.append(_read_effect(table, options, Estimate(pooled.term, pooled.predictor, pooled.category, value)))
+    note = _join(["Within sites: with an intercept for each site, which removes confounding by site"])
+    return replace(estimates, within_sites=tuple(effects), note=f"{estimates.note} {note}".lstrip())
+
+
+def explain_no_within_sites(estimates: Estimates, why: str) -> Estimates:
+    """Return the pooled estimates with the reason why there are none within sites."""
+    note = _join([f"Not adjusted for site, and there is no estimate within sites: {why}"])
+    return replace(estimates, note=f"{estimates.note} {note}".lstrip())
 
 
 def describe_empty_sites(sample: Sample, fit: Fit) -> str:
@@ -108,7 +129,7 @@ def _list_effects(fit: Fit, sample: Sample, options: RegressionOptions) -> Itera
 
 
 def _read_effect(table: Table, options: RegressionOptions, effect: Estimate) -> Estimate:
-    if effect.term not in table.rows:  # a reference
+    if effect.term not in table.rows:  # a reference, or constant within sites
         return effect
     ratio = _RATIOS.get(options.family)
     names = (ratio, "ratio lower", "ratio upper") if ratio else ("coefficient", "lower", "upper")
@@ -124,7 +145,7 @@ def _count_events(fit: Fit, options: RegressionOptions) -> int | None:
     return round(fit.events)
 
 
-def _describe_method(options: RegressionOptions) -> Iterator[str]:
+def _describe_method(fit: Fit, options: RegressionOptions) -> Iterator[str]:
     if options.family == "Cox":
         yield "Stratified by site, with Efron's method for ties"
     if options.outcome_categories:
@@ -133,8 +154,13 @@ def _describe_method(options: RegressionOptions) -> Iterator[str]:
         yield f"Weighted by {options.weights}; patients and events are unweighted counts of rows"
     if options.offset:
         yield f"Offset: {options.offset}"
-    if options.is_robust:
-        yield "Robust (sandwich) standard errors"
+    cause = ", because the counts are overdispersed" if fit.is_overdispersed else ""
+    if fit.errors == "Robust":
+        yield f"Robust (sandwich) standard errors{cause}"
+    elif fit.errors == "Scaled":
+        yield f"Standard errors scaled by the deviance{cause}"
+    elif fit.is_overdispersed:
+        yield f"The job asks for the model's standard errors, which are too small{cause}"
 
 
 def _describe_incomplete_rows(sample: Sample, options: RegressionOptions) -> str:
@@ -148,7 +174,7 @@ def _describe_incomplete_rows(sample: Sample, options: RegressionOptions) -> str
 def _describe_cautions(cautions: Sequence[str]) -> str:
     if not cautions:
         return ""
-    further = f" (and {plural(len(cautions) - 1, 'more warning')}; see the report)" if len(cautions) > 1 else ""
+    further = f" (and {plural(len(cautions) - 1, 'more difference')}; see the report)" if len(cautions) > 1 else ""
     return f"Caution: {cautions[0]}{further}"
 
 
@@ -160,7 +186,7 @@ def _write_note(
         rows += f", without {names_text([each.site for each in omitted], 8)}"
     if incomplete := _describe_incomplete_rows(sample, options):
         rows += f"; {incomplete}"
-    sentences = [rows, *_describe_method(options), f"{100 * options.confidence:g} % confidence intervals"]
+    sentences = [rows, *_describe_method(fit, options), f"{100 * options.confidence:g} % confidence intervals"]
 
     references = [f"{each.name}={each.categories[0]}" for each in options.predictors if each.categories]
     if options.site_effects:

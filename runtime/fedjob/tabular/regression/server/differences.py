@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from ....api.v1alpha1.workflows.regression import RegressionOptions
-from ....telemetry.records import Comparison, Difference
-from ....tensors.tree import Block
+from ....telemetry.records import Difference
 from ....workflows import site_differences
 from ....workflows.difference_rules import has_two_codes, is_distinctive
-from ....workflows.peers import ServerPeers
 from ....workflows.profiles import Profile
 from ... import comparison
 from ...sums.cohort import Cohort
@@ -24,13 +22,15 @@ from .sample import Sample
 _ROUNDING: Final = 1e-12  # relative error of a sum
 
 
-def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: RegressionOptions) -> Comparison | None:
-    """Warn of sites that differ grossly or have the same rows, and return the record; None for a single site."""
-    if len(cohort.sites) < 2:
-        return None
-    if cohort.masked:
-        return comparison.publish_masked(peers, are_copies=sample.survey.copies == len(cohort.sites))
+class Findings(NamedTuple):
+    """The sites' columns, and their gross differences. These have `distorts` where the moments prove a mistake."""
 
+    columns: comparison.Columns
+    differences: Sequence[Difference]
+
+
+def find_differences(cohort: Cohort, sample: Sample, options: RegressionOptions) -> Findings:
+    """Return the sites that differ grossly or have the same rows; none under masks."""
     columns: dict[str, dict[str, Profile]] = defaultdict(dict)
     fingerprints = {}
     for site, survey in sample.by_site.items():
@@ -39,16 +39,18 @@ def compare_sites(peers: ServerPeers, cohort: Cohort, sample: Sample, options: R
             columns[name][site] = profile
         if any(map(is_distinctive, profiles.values())):
             fingerprints[site] = cohort.checksums[site]
+    if len(sample.by_site) < 2:
+        return Findings(columns, ())
     further = comparison.find_copies(fingerprints)
     for predictor in options.predictors:
         further += comparison.find_swaps(predictor.name, predictor.categories or (), columns)
     further += _find_reversals(sample, columns, options)
-    return comparison.publish(peers, columns, cohort.sites, further)
+    return Findings(columns, comparison.find_differences(columns, further))
 
 
 def _profile_columns(survey: Survey, sample: Sample, options: RegressionOptions) -> dict[str, Profile]:
     rows = round(survey.rows)
-    shifts, covariance = _compute_moments(survey)
+    shifts, covariance = survey.compute_moments()
     names = [*sample.terms, *options.further_columns.values()]
     profiles = {}
     for name, centre, shift, variance in zip(names, sample.centres, shifts, covariance.diagonal(), strict=True):
@@ -69,17 +71,9 @@ def _profile_columns(survey: Survey, sample: Sample, options: RegressionOptions)
     return profiles
 
 
-def _compute_moments(survey: Survey) -> tuple[Block, Block]:
-    """Return the means of the centred columns, and their covariance, which is exactly 0 for a constant."""
-    shifts = survey.products[0, 1:] / survey.rows
-    covariance = survey.products[1:, 1:] / survey.rows - np.outer(shifts, shifts)
-    varies = covariance.diagonal() > _ROUNDING * shifts**2
-    return shifts, np.where(np.outer(varies, varies), covariance, 0)
-
-
 def _find_reversals(sample: Sample, columns: comparison.Columns, options: RegressionOptions) -> Iterator[Difference]:
     """Yield the sites at which a column of two codes is related to all other columns in the opposite way."""
-    scores = {site: score_correlations(_compute_moments(own)[1], own.rows) for site, own in sample.by_site.items()}
+    scores = {site: score_correlations(own.compute_moments()[1], own.rows) for site, own in sample.by_site.items()}
     names = [*sample.terms, *options.further_columns.values()]
     if options.family == "Cox":
         names.append(options.outcome)

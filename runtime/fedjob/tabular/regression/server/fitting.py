@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -17,8 +17,17 @@ from ..sums import Derivatives, count_triangle, unpack_triangle
 from ..tasks import Request
 from . import newton
 from .sample import Sample
+from .standard_errors import Method, estimate_covariance, is_overdispersed
 
 _INFINITE: Final = 1e9  # as a site's effect, it makes that site's sums exactly 0
+
+
+@dataclass(frozen=True)
+class SiteSums:
+    """A site's derivatives at some coefficients of the centred columns, the first of which is its intercept, if any."""
+
+    coefficients: Block
+    derivatives: Derivatives
 
 
 @dataclass(frozen=True)
@@ -26,6 +35,8 @@ class Fit:
     """A fitted model, for the columns as they are. sites: whose rows it has, sorted.
 
     events: None in a linear model. uniform_sites: further ones, with the outcome that all their rows have.
+    residual_freedom: rows minus coefficients. errors: the method of the covariance.
+    by_site: each site's sums in the last iteration; empty under masks.
     """
 
     terms: tuple[str, ...]
@@ -36,11 +47,11 @@ class Fit:
     events: float | None
     sites: tuple[str, ...]
     uniform_sites: Mapping[str, int]
-
-    @property
-    def residual_freedom(self) -> float:
-        """Rows minus coefficients."""
-        return float(self.rows - len(self.terms))
+    residual_freedom: float
+    errors: Method
+    is_overdispersed: bool
+    iterations: int
+    by_site: Mapping[str, SiteSums]
 
 
 def name_effect(site: str) -> str:
@@ -63,18 +74,24 @@ def fit_model(cohort: Cohort, sample: Sample, options: RegressionOptions) -> Fit
     centres = sample.centres[: len(sample.terms)]
     likelihood = _Likelihood(cohort, centres, own_effects, uniform)
     rows = round(sample.totals.rows - uniform_rows)
-    freedom = rows - len(terms) if options.family == "Linear" else None
-    problem = newton.Problem(terms, likelihood.differentiate, freedom, options.has_intercept)
+    freedom = float(rows - len(terms))
+    linear_freedom = freedom if options.family == "Linear" else None
+    problem = newton.Problem(terms, likelihood.differentiate, linear_freedom, options.has_intercept)
     maximum = newton.maximize(problem, first, options.max_iterations)
-    if options.is_robust:
-        covariance = maximum.inverse @ likelihood.multiply_residuals(maximum.coefficients) @ maximum.inverse
-    else:
-        covariance = maximum.dispersion * maximum.inverse
+
+    needs_residuals = options.is_robust or (options.adapts_errors and sample.offers_residuals)
+    residuals = likelihood.multiply_residuals(maximum.coefficients) if needs_residuals else None
+    events = sample.survey.events
+    assumes_variance = options.family == "Poisson" and not (options.is_robust or options.weights)
+    overdispersed = assumes_variance and is_overdispersed(maximum, residuals, freedom, events)
+    errors: Method = "Robust" if options.is_robust else "Model"
+    if overdispersed and options.adapts_errors:
+        errors = "Robust" if needs_residuals else "Scaled"
+    covariance = estimate_covariance(errors, maximum, residuals, freedom)
 
     uncentre = np.eye(len(terms))  # only the intercept depends on the centres
     if options.has_intercept:
         uncentre[0, 1 : 1 + len(centres)] = -centres
-    events = sample.survey.events
     return Fit(
         terms=terms,
         coefficients=uncentre @ maximum.coefficients,
@@ -84,6 +101,11 @@ def fit_model(cohort: Cohort, sample: Sample, options: RegressionOptions) -> Fit
         events=None if options.family == "Linear" else events - uniform_events,
         sites=sites,
         uniform_sites=uniform,
+        residual_freedom=freedom,
+        errors=errors,
+        is_overdispersed=overdispersed,
+        iterations=maximum.iterations,
+        by_site=likelihood.latest,
     )
 
 
@@ -121,13 +143,24 @@ class _Likelihood:
     centres: Block
     own_effects: tuple[str, ...]
     uniform_sites: Mapping[str, int]
+    latest: dict[str, SiteSums] = field(default_factory=dict)
 
     def differentiate(self, iteration: int, coefficients: Block) -> Derivatives:
         request = replace(self._build_request(coefficients), iteration=iteration)
         size = len(request.coefficients)
-        sums = Derivatives.unflatten(self.cohort.add_up(request.encode(), Derivatives.count_numbers(size)).total, size)
-        free = len(coefficients)
-        return Derivatives(sums.deviance, sums.score[:free], sums.information[:free, :free])
+        sums = self.cohort.add_up(request.encode(), Derivatives.count_numbers(size), by_site=True)
+        for site, numbers in sums.by_site.items():
+            if site not in self.uniform_sites:
+                self._keep(site, coefficients, Derivatives.unflatten(numbers, size))
+        return Derivatives.unflatten(sums.total, size).truncate(len(coefficients))
+
+    def _keep(self, site: str, coefficients: Block, sums: Derivatives) -> None:
+        """Keep a site's sums, with its effect as part of the intercept."""
+        shared = len(coefficients) - len(self.own_effects)
+        own = coefficients[:shared].copy()
+        if site in self.own_effects:
+            own[0] += coefficients[shared + self.own_effects.index(site)]
+        self.latest[site] = SiteSums(own, sums.truncate(shared))
 
     def multiply_residuals(self, coefficients: Block) -> Block:
         request = replace(self._build_request(coefficients), subject="Residuals")

@@ -44,6 +44,7 @@ class Maximum:
     inverse: Block
     dispersion: float
     deviance: float
+    iterations: int
 
 
 def maximize(problem: Problem, start: Block, most_iterations: int) -> Maximum:
@@ -61,7 +62,7 @@ def maximize(problem: Problem, start: Block, most_iterations: int) -> Maximum:
         dispersion = 1.0 if problem.residual_freedom is None else here.deviance / problem.residual_freedom
         _check_separation(step, length, first_information, problem)
         if length <= _CONVERGED * dispersion + _ROUNDING * (coefficients**2 @ here.information.diagonal()):
-            return Maximum(coefficients + step, inverse, dispersion, here.deviance)
+            return Maximum(coefficients + step, inverse, dispersion, here.deviance, iteration)
 
         while True:
             if iteration == most_iterations:

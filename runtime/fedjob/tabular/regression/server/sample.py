@@ -19,7 +19,7 @@ from ....workflows.peers import Message
 from ...sums.cohort import ALL_SITES, Cohort
 from ..leverage import ROWS_PER_PARAMETER
 from ..sums import Survey, Totals
-from ..tasks import TERMS, Request, TermNames
+from ..tasks import OFFERS_RESIDUALS, TERMS, Request, TermNames
 
 
 @dataclass(frozen=True)
@@ -28,6 +28,7 @@ class Sample:
 
     terms: names of the design's columns, without the intercept. centres: of these and of the further columns.
     survey: of all sites. by_site: each site's own survey; empty under masks.
+    offers_residuals: whether every site does; see `RegressionOptions.adapts_errors`.
     """
 
     terms: tuple[str, ...]
@@ -35,6 +36,7 @@ class Sample:
     centres: Block
     survey: Survey
     by_site: Mapping[str, Survey]
+    offers_residuals: bool
 
 
 def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
@@ -59,7 +61,8 @@ def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
         if not own.is_possible(options.family):
             cohort.reject(site, "its survey is no sum over rows")
     _check_encodings(survey, by_site, len(cohort.sites))
-    return Sample(terms, totals, centres, survey, by_site)
+    offers_residuals = all(answer.meta.get(OFFERS_RESIDUALS) is True for answer in answers.values())
+    return Sample(terms, totals, centres, survey, by_site, offers_residuals)
 
 
 def _agree_on_script_terms(

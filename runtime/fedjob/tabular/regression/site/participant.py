@@ -21,7 +21,7 @@ from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
 from .. import covariance, leverage
 from ..sums import Derivatives, Survey, pack_triangle, sum_products
-from ..tasks import TERMS, Request
+from ..tasks import OFFERS_RESIDUALS, TERMS, Request
 from .cells import count_cells
 from .design import Design, add_intercept
 from .disclosure import allows_covariance, check_disclosure, score_events
@@ -57,7 +57,7 @@ class Participant(Member[Request]):
     def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design) -> None:
         options = design.options
         checks = 2 * len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0  # of design and covariance
-        requests = 3 + checks + options.max_iterations  # with the totals, the survey and the residuals
+        requests = 4 + checks + options.max_iterations  # with the totals, the survey and two fits' residuals
         super().__init__(config, keyring, Request, design.digest, requests)
         self._design = design
         self._options = options
@@ -71,7 +71,7 @@ class Participant(Member[Request]):
             return "more iterations than spec.workflow.options.maxIterations"
         if request.own_effects and not options.site_effects:
             return "the sums of single sites, although the job has no spec.workflow.options.siteEffects"
-        if request.subject == "Residuals" and not options.is_robust:
+        if request.subject == "Residuals" and not (options.is_robust or options.adapts_errors):
             return "residuals, although the job has no robust standard errors"
         if request.subject in _OF_LEVERAGE and not options.is_pooled:
             return "leverages, although the job has no pooled thresholds"
@@ -89,7 +89,10 @@ class Participant(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            return self.report_present(task, parts, self._design.rows, **{TERMS: list(self._design.script_terms)})
+            meta: dict[str, object] = {TERMS: list(self._design.script_terms)}
+            if self._options.adapts_errors:
+                meta[OFFERS_RESIDUALS] = True
+            return self.report_present(task, parts, self._design.rows, **meta)
         return self.report_sums(task, request.name, digits.encode(self._add_up(request)))
 
     def _find_lengths(self, request: Request) -> tuple[int, int]:

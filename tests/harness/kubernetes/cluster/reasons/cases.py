@@ -87,6 +87,7 @@ NOT_HERE: Final = {
         Told("FederatedJob", "Failed", reason): "it needs boosted trees: tests/e2e/nodes/test_boosted_trees.py"
         for reason in ("ColumnsDiffer", "OneClass", "DataChanged")
     },
+    Told("FederatedJob", "Failed", "NoSplit"): "it needs boosted trees: tests/unit/workflows/test_boosted_trees.py",
     **{
         Told("FederatedJob", "Failed", reason): "it needs a regression: tests/unit/regression/test_failures.py"
         for reason in ("Collinearity", "Separation", "NotConverged", "TooFewRows")

@@ -1,0 +1,36 @@
+"""The covariance of a fit's coefficients, and the method that suits its rows.  PURE"""
+
+from __future__ import annotations
+
+import math
+from typing import Literal
+
+import numpy as np
+
+from ....tensors.tree import Block
+from .newton import Maximum
+
+Method = Literal["Model", "Robust", "Scaled"]
+"""Scaled: the model's, times the deviance for each degree of freedom, as in a quasi-Poisson model."""
+
+
+def estimate_covariance(method: Method, maximum: Maximum, residuals: Block | None, freedom: float) -> Block:
+    """Return the covariance matrix. residuals: the products of the score residuals, which robust errors need."""
+    if method == "Robust":
+        assert residuals is not None
+        return maximum.inverse @ residuals @ maximum.inverse
+    if method == "Scaled":
+        return max(maximum.deviance / freedom, 1) * maximum.inverse
+    return maximum.dispersion * maximum.inverse
+
+
+def is_overdispersed(maximum: Maximum, residuals: Block | None, freedom: float, events: float) -> bool:
+    """Return whether counts clearly vary more than a Poisson model assumes."""
+    # The deviance of a Poisson count has a mean of at most 1.16, and a variance of about 2.
+    if maximum.deviance > 1.2 * freedom + 5 * math.sqrt(2 * freedom):
+        return True
+    if residuals is None:
+        return False
+    # The deviance of rare counts is low even if they cluster, but their squared residuals are not.
+    inflation = np.trace(maximum.inverse @ residuals) / len(residuals)
+    return bool(inflation > 1.2 + 5 * math.sqrt(2 / min(freedom, events)))
