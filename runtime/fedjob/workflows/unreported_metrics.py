@@ -1,13 +1,12 @@
 """The check that sites report the metrics that `stopWhen` and `model.best` name.  PURE
 
-A script may validate only every few rounds, so one round without the metric proves nothing, unless the round has it
-under another spelling.
+A script may validate at any interval, so only the job's end proves that a metric is missing, unless a round has it under
+another spelling.
 """
 
 from __future__ import annotations
 
 import difflib
-import math
 import re
 from collections.abc import Collection
 
@@ -16,21 +15,15 @@ from ..api.defects import Defect
 from ..base.text.formatting import names_text, plural
 from ..telemetry.records import RoundRecord
 
-_PATIENCE_ROUNDS = 5
 _TYPO_SIMILARITY = 0.87  # about one wrong letter in eight
 
 
 def check_round(spec: JobSpec, metric: str, record: RoundRecord) -> list[Defect]:
-    """Return a defect if a round shows that a metric which no earlier round had is not going to come."""
+    """Return a defect if a round has a metric, which no earlier round had, under another spelling."""
     sent = list(dict.fromkeys([*record.metrics, *(name for site in record.sites.values() for name in site.metrics)]))
-    if metric in sent:
+    if metric in sent or _find_other_spelling(metric, sent) is None:
         return []
-    # If only some sites take part in a round, the one that validates gets its turn later.
-    patience = _PATIENCE_ROUNDS * math.ceil(record.job_sites / max(len(record.contributors), 1))
-    rounds = record.round + 1
-    if rounds < patience and _find_other_spelling(metric, sent) is None:
-        return []
-    return [describe(spec, metric, sent, rounds)]
+    return [describe(spec, metric, sent, record.round + 1)]
 
 
 def describe(spec: JobSpec, metric: str, sent: Collection[str], rounds: int) -> Defect:

@@ -73,14 +73,14 @@ def test_too_many_or_equal_names_are_an_error_in_the_script():
         ("acuracy", ["accuracy", "loss"], 1),
         ("Accuracy", ["accuracy"], 1),
         ("dice", ["mean_dice"], 1),
-        ("auc", ["accuracy"], 5),
-        ("auc", [], 5),
+        ("auc", ["accuracy"], 8),
+        ("auc", [], 8),
     ],
 )
-def test_a_named_metric_that_does_not_come_fails_the_job_early(metric, sent, failing_round):
+def test_a_named_metric_that_does_not_come_fails_the_job_at_once_if_it_is_misspelled(metric, sent, failing_round):
     rounds = []
     with pytest.raises(JobFailed, match=f"MetricNotReported: spec.workflow.stopWhen names {metric}"):
-        testing.run(stopping_on(metric, 20), START, {"a": site(lambda _: dict.fromkeys(sent, 0.5), rounds)})
+        testing.run(stopping_on(metric, 8), START, {"a": site(lambda _: dict.fromkeys(sent, 0.5), rounds)})
     assert len(rounds) == failing_round
 
 
@@ -96,12 +96,12 @@ def test_a_short_job_without_a_value_of_the_metric_fails_at_its_end_unless_it_ac
 @pytest.mark.parametrize(
     ("metric", "always"), [("val_accuracy", "accuracy"), ("accuracy", "train_accuracy"), ("dice", "dice_loss")]
 )
-def test_a_script_may_validate_only_every_fifth_round(metric, always):
+def test_a_script_may_validate_only_every_tenth_round(metric, always):
     def score(number):
-        return {always: 0.5, metric: 0.5} if number % 5 == 4 else {always: 0.5}
+        return {always: 0.5, metric: 0.5} if number % 10 == 9 else {always: 0.5}
 
-    result = testing.run(stopping_on(metric, 7), START, {"a": site(score)})
-    assert result.best["w"][0] == 4
+    result = testing.run(stopping_on(metric, 12), START, {"a": site(score)})
+    assert result.best["w"][0] == 9
     assert not result.warnings
 
 
