@@ -74,6 +74,7 @@ KNOWN_TO_SERVERS = {
     "job.spec.workflow.stopWhen.value", "job.spec.trainer", "job.spec.trainer.command", "job.spec.sites", "job.spec.sites[].name",
     "uid", "attempt", "trust_domain", "listen", "tls", "run", "state", "initial",
     "job.spec.workflow.options", "job.spec.workflow.options.evaluate",
+    "job.spec.model", "job.spec.model.rounding",  # only in new jobs, which need a server of 0.6
 }  # fmt: skip
 
 

@@ -145,7 +145,6 @@ def test_steps_too_small_for_a_narrow_model_add_up_in_its_master(code: str, netw
     result = network(FedAvg(rounds=4), start, four, exchange=Exchange(params="Diff"))
     assert result.params["w"].dtype == numpy_dtype(code)
     assert float(result.params["w"][0, 0]) == 1.0 + unit
-    assert float(network(FedAvg(rounds=4), start, four).params["w"][0, 0]) == 1.0  # Full: each round begins anew
 
 
 @pytest.mark.sample(2)

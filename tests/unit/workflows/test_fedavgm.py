@@ -22,7 +22,8 @@ def test_a_constant_difference_adds_up_as_a_geometric_series() -> None:
 
 def test_a_variance_that_is_not_named_a_buffer_turns_negative() -> None:
     clients, start = {"a": lambda got: FLModel(params={"var": got.params["var"] / 4})}, {"var": np.ones(1)}
-    assert run(workflow("FedAvgM", 2), start, clients).params["var"] < 0
+    with pytest.raises(JobFailed, match="NegativeVariance"):
+        run(workflow("FedAvgM", 2), start, clients)
     assert run(workflow("FedAvgM", 2, buffers=["v*"]), start, clients).params["var"] == 1 / 16
 
 

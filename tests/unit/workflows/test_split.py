@@ -181,7 +181,7 @@ def test_a_batch_that_the_server_has_tampered_with_is_refused(reason: str, monke
     result = run(peers="Relay", common={"rounds": 1, "quorum": 2})
     (missing,) = result.history[0].missing
     assert (missing.reason, missing.message.partition(":")[0]) == ("BadBatch", reason)
-    assert [(w.reason, w.sites) for w in result.warnings] == [(reason, ("top",))]
+    assert [(w.reason, w.sites) for w in result.warnings] == [("MessageRejected", ("top",))]
 
 
 @pytest.mark.security

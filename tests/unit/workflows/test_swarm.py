@@ -175,7 +175,7 @@ def test_a_model_that_is_not_published_reaches_the_scripts_alone() -> None:
     assert (result.params, result.rounds, result.history[-1].kind) == (None, 2, "Evaluate")
     assert result.history[-1].metrics["first"] == pytest.approx(FEDAVG.params["w"][0])
     with pytest.raises(ValidationError, match="the final model would be lost"):
-        swarm(publish=False)
+        swarm(publish=False, evaluate=False)
 
 
 @pytest.mark.parametrize("kind", ["Collect", "Relay"])

@@ -171,13 +171,13 @@ class FirstRank(Rank):
         if isinstance(result.model, FLModel):  # encoding rejects anything else
             for observer in self._observers:
                 observer.on_encode(result)
-        if self._is_held_back:  # encoding would store a noised update, which a resumed job would send
+        if self._is_held_back():  # encoding would store a noised update, which a resumed job would send
             return self._await_failure(), result
         messages.keep_base_for_narrower_script(self._top, result)
         try:
             announce, parts = self._encode_result(result)
         except LocalProtocolError:
-            if not self._is_held_back:
+            if not self._is_held_back():
                 raise
             return self._await_failure(), result  # an error would end the script before its defect is known
         announce.header = add_to_header(announce.header, self._find_inputs(result))
@@ -185,7 +185,7 @@ class FirstRank(Rank):
             announce.header = self._scores.within(announce.header, self._protect_scores(result))
         for observer in self._observers:
             observer.on_send(result, parts)
-        if self._is_held_back:  # another thread may have reported a defect meanwhile
+        if self._is_held_back():  # another thread may have reported a defect meanwhile
             return self._await_failure(), result
 
         verdict = self._top.submit(announce, parts)
@@ -193,9 +193,8 @@ class FirstRank(Rank):
             kept_state.drop(self._config.work, result.task.key)
         return _receipt_of(verdict), result
 
-    @property
     def _is_held_back(self) -> bool:
-        """Whether a defect keeps results here. If the script starts for each task, the resident client keeps them."""
+        """Return whether a defect keeps results here. If the script starts for each task, the resident client does."""
         return self._has_defect and self.has_further_tasks
 
     def _await_failure(self) -> Receipt:

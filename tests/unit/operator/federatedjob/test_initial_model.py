@@ -85,7 +85,7 @@ def test_a_job_waits_for_its_file_with_a_volume_and_without_deadlines(world: Any
     world.up(key)
     assert world.status(key)["state"] == "Training"
     config = server_config(world, key)
-    assert (config["initial"], config["job"]["spec"]["model"]) == (names.INITIAL_FILE, FILE)
+    assert (config["initial"], config["job"]["spec"]["model"]["initial"]) == (names.INITIAL_FILE, FILE["initial"])
     assert "initContainers" not in world.jobs(SERVER)[0]["spec"]["template"]["spec"]
 
 
