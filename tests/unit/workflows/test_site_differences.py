@@ -100,7 +100,7 @@ def from_intervals(columns):
         )
 
     profiles = boosting_differences.profiles_of(cuts.find_intervals(count, 2, 256), list(columns))
-    return boosting_differences.in_features(["x", "ones"], profiles)
+    return boosting_differences.in_features(boosting_differences.by_feature(["x", "ones"], profiles), {})
 
 
 SOURCES = pytest.mark.parametrize("find", [from_summaries, from_intervals])
