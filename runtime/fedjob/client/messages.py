@@ -99,6 +99,13 @@ class Result:
         return bool(self.scores) and self.task.key.kind == EVALUATE.name
 
     @property
+    def is_final_evaluation(self) -> bool:
+        """Whether its task asks a site that has trained to score the job's final model."""
+        config = self.config
+        is_asked = config.workflow.get("options", {}).get("evaluate", False) and not config.evaluate_only
+        return bool(is_asked) and self.task.key.kind == EVALUATE.name
+
+    @property
     def is_of_last_round(self) -> bool:
         """Whether its task belongs to the job's last round of training."""
         return bool(self.task.key.round == self.config.workflow["rounds"] - 1)

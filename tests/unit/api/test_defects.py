@@ -107,3 +107,12 @@ def test_a_defect_at_one_site_fails_the_job_until_it_is_accepted(kind, privacy, 
     result = run_with_defect_at_b(workflow, in_round, privacy=privacy, accept=read_proposal(failure.value))
     assert result.params["w"].tolist() == pytest.approx([2, 2], abs=1e-3)
     assert not result.warnings
+
+
+def test_a_loop_without_metrics_passes_the_final_evaluation():
+    def train(model):
+        return fedjob.FLModel(params={"w": model.params["w"] + 1})
+
+    result = testing.run(FedAvg(rounds=2, options={"evaluate": True}), {"w": np.zeros(1)}, {"a": train})
+    assert (result.history[-1].kind, result.history[-1].contributors) == ("Evaluate", ("a",))
+    assert result.params["w"].tolist() == [2]

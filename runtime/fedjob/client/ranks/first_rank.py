@@ -203,14 +203,17 @@ class FirstRank(Rank):
         return Receipt(False, "PastRound", "the job has completed without this result")
 
     def _complete(self, result: Result) -> Result:
-        """Return a result under the names of the global model, and with metrics if scores are all that it has."""
+        """Return a result under the names of the global model, and with empty metrics if it needs none."""
         watch = self._module_watch
         model = watch.outgoing(result.model)
         if isinstance(model, FLModel) and result.received_layout is not None:
             params = checkpoint_fit.match_ties(model.params, result.received_layout.by_name, watch.module, watch.chosen)
             model = model if params is model.params else replace(model, params=params)
-        if result.is_scored_evaluation and isinstance(model, FLModel) and model.metrics is None:
-            model = replace(model, metrics={})
+        if isinstance(model, FLModel) and model.metrics is None:
+            # A loop without metrics answers the final evaluation like any other task.
+            gives_no_score = result.is_final_evaluation and model.params is not None
+            if result.is_scored_evaluation or gives_no_score:
+                model = replace(model, metrics={})
         return replace(result, model=model)
 
     def _round_if_wider(self, result: Result) -> Result:
