@@ -413,6 +413,9 @@ def host(tmp_path: Path) -> Iterator[Callable[..., Hosted]]:
             environment: Mapping[str, str] | None = None,
             **spec: Any,
         ) -> Hosted:
+            spec.setdefault(
+                "accept", [{"reason": "ModelUnchanged"}, {"reason": "ModelNotLoaded"}]
+            )  # puppets do not train
             job = make_job(tmp_path / spec.pop("folder", "hosted"), spec.pop("script", ""), sites, **spec)
             run = Run(jobfile.load(job / "job.yaml"), job / "runs" / "job-01", job.folder, {})
             stack.enter_context(processes.prepared(run, resume=False))

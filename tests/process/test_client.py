@@ -76,7 +76,7 @@ with fedjob.init(MODEL):
             Path("failed").touch()
             raise ArithmeticError("the loss is not a number")
         if fedjob.is_evaluate():
-            fedjob.send(fedjob.FLModel(metrics={"accuracy": 0.75}))
+            fedjob.send(fedjob.FLModel(metrics={"accuracy": 0.75 * bool(model.params)}))
             continue
         share = {"a": 1.0, "b": 3.0}.get(site, 5.0)
         state = {"state": {0: {"exp_avg": np.full(2, share)}}, "param_groups": [{"lr": share}]}

@@ -49,6 +49,7 @@ def train_centrally():
     for _ in range(5):
         losses.append(np.mean([(x @ w - y) ** 2 for x, y in data]))
         w = np.asarray(hdmedian([w - x.T @ (x @ w - y) / 400 for x, y in data], axis=0))
+    losses.append(np.mean([(x @ w - y) ** 2 for x, y in data]))  # the final evaluation
     return w, losses
 
 

@@ -39,7 +39,7 @@ def test_scores_and_absences_are_shown_apart_from_the_training_sites(new_job: Ca
     job = new_job(SCRIPT, sites, workflow={"rounds": 2}, failurePolicy={"siteRestarts": 0})
     started = job.run()
     run = CompleteRun(started.folder)
-    assert (run.model["w"].tolist(), run.metrics) == ([2, 2], {"level": 1.5})
+    assert (run.model["w"].tolist(), run.metrics) == ([2, 2], {})
     external = run.external
     assert [(each["site"], each["metrics"]) for each in external] == [("a", {"level": 2.5}), ("broken", {})]
     assert (started.status["reason"], started.status["warnings"]) == ("EvaluationIncomplete", [])

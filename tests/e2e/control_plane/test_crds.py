@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from fedjob.jobfile import JobFileError, load, validate
+from fedjob.jobfile import JobFileError, defaults, load, validate
 from fedjob.jobfile.schema import WORKFLOW, Schema, find
 from fedjob.jobfile.variants import VARIANTS
 from fedjob_operator.crds.generate import RESOURCES, Resource
@@ -427,7 +427,7 @@ def test_absent_and_default_values_are_equal(admin: Kube, namespace: str, status
         }
         spec = {**SMALLEST, "workflow": workflow, "sites": [{"name": name} for name in ("top", *"abcd")]}
         bare = in_state(admin, namespace, kind.lower(), spec, **status)
-        explicit = validate(bare).spec.model_dump(mode="json", exclude_none=True)
+        explicit = defaults.fill(validate(bare), defaults.UNRECORDED).spec.model_dump(mode="json", exclude_none=True)
         remake(admin, namespace, {**bare, "spec": explicit})
         remake(admin, namespace, bare)
         admin.patch(FEDERATED_JOB, namespace, kind.lower(), {"spec": {"server": {"storage": {"size": "100Gi"}}}})

@@ -85,7 +85,7 @@ def await_rejection(operator):
     return why
 
 
-def test_a_hub_waits_with_the_crds_of_0_4_and_works_once_it_has_those_of_0_5(own_plane, start, tmp_path):
+def test_a_hub_waits_with_the_crds_of_0_4_and_works_once_it_has_its_own(own_plane, start, tmp_path):
     admin = own_plane.user(ADMIN)
     apply_crds(admin, releases.unpack(releases.V0_4, tmp_path / "0.4"))
     grant_rights(admin, ROOT)
@@ -96,7 +96,7 @@ def test_a_hub_waits_with_the_crds_of_0_4_and_works_once_it_has_those_of_0_5(own
     assert not admin.get(names.LEASE, SYSTEM, names.OPERATOR_LEASE), "the previous operator can go on leading"
     assert not admin.list(names.SITE_JOB)
 
-    apply_crds(admin, releases.unpack(releases.V0_5, tmp_path / "0.5"))
+    apply_crds(admin, ROOT)
     until("the operator to work", lambda: works(operator.metrics))
     kubelet = Kubelet(admin, "default")
     kubelet.run(names.SERVER, 1)
@@ -113,7 +113,7 @@ def test_a_remote_site_waits_for_its_own_crds_only(own_plane, start, tmp_path):
     until("the missing fields", lambda: "SiteJob.spec." in probe(operator.metrics)[1])
     assert STEP in run_helm_test(own_plane, tmp_path, "--site")
 
-    apply_crds(admin, releases.unpack(releases.V0_5, tmp_path / "0.5"), OF_A_SITE)
+    apply_crds(admin, ROOT, OF_A_SITE)
     until("the operator to lead", lambda: admin.get(names.LEASE, SYSTEM, names.OPERATOR_LEASE))
     assert "ok   the CRDs have every field" in run_helm_test(own_plane, tmp_path, "--site")
 

@@ -110,7 +110,8 @@ def example(name: str, rounds: int) -> dict[str, Any]:
 def steady(name: str, rounds: int, seconds: float) -> dict[str, Any]:
     """Return a job of the hospitals with rounds of that many seconds, whose updates depend on round and site alone."""
     trainer = {"files": {"train.py": _STEADY.read_text()}, "env": [{"name": "ROUND_SECONDS", "value": str(seconds)}]}
-    spec = {"workflow": {"rounds": rounds}, "trainer": trainer, "sites": [{"name": name} for name in HOSPITALS]}
+    workflow = {"rounds": rounds, "options": {"evaluate": False}}  # tests count and hold the rounds
+    spec = {"workflow": workflow, "trainer": trainer, "sites": [{"name": name} for name in HOSPITALS]}
     return {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}
 
 

@@ -36,7 +36,8 @@ while fedjob.is_running():
 def held(name: str, rounds: int, at: int) -> dict[str, Any]:
     """Return a job of the hospitals that completes `at` rounds, and the others once it is released."""
     trainer = {"files": {"train.py": f"AT = {at}\n{_SCRIPT}"}}
-    spec = {"workflow": {"rounds": rounds}, "trainer": trainer, "sites": [{"name": name} for name in HOSPITALS]}
+    workflow = {"rounds": rounds, "options": {"evaluate": False}}  # tests count and hold the rounds
+    spec = {"workflow": workflow, "trainer": trainer, "sites": [{"name": name} for name in HOSPITALS]}
     return {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}
 
 
