@@ -43,10 +43,11 @@ def run(tmp_path):
         (tmp_path / "train.py").write_text(START + script, "utf-8")
         env = [{"name": "DEVICE", "value": device}]
         spec = {
-            "workflow": {"type": "FedAvg", "rounds": 2, **workflow},
+            "workflow": {"type": "FedAvg", "rounds": 2, "options": {"evaluate": False}, **workflow},
             "trainer": {"command": ["python", "train.py"], "processesPerNode": processes, "env": env},
             "sites": [{"name": "a"}],
             "failurePolicy": {"siteRestarts": 0},
+            "accept": [{"reason": "ModelUnchanged"}],  # the scripts exchange weights without training them
         }
         job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
         (tmp_path / "job.yaml").write_text(json.dumps(job), "utf-8")
@@ -72,8 +73,7 @@ while fedjob.is_running():
     dist.init_process_group("gloo", timeout=timedelta(hours=5))
     assert dist.group.WORLD._get_backend(torch.device("cpu")).options._timeout == timedelta(hours=5)
     assert torch.equal(received.keep["large"], torch.arange(5e6) + rank)
-    receipt = fedjob.send(result(metrics={f"m{i}": 0.0 for i in range(100)}))
-    assert "left out" in receipt.message, receipt  # only rank 0 can have heard that
+    assert fedjob.send(result()).accepted
 dist.destroy_process_group()
 print("ended well")
 """

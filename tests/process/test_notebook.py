@@ -66,7 +66,7 @@ def test_a_run_is_interrupted_resumed_and_returned_within_an_event_loop(
     assert found == {
         "w": [1.5, 1.5],
         "history": [{"round": 1, "steps": 0.0}, {"round": 2, "steps": 0.5}, {"round": 3, "steps": 1.0}],
-        "metrics": {"steps": 1.0},
+        "metrics": {},  # this job has no final evaluation
         "folder": str(job / "runs/job-01"),
     }
     assert load(job / "runs/job-01/job.yaml").spec.workflow.rounds == 3

@@ -97,7 +97,7 @@ def test_without_a_terminal_a_run_prints_plain_lines(undisturbed: Started) -> No
     for words in (
         "running job in runs/job-01",
         STARTING,
-        "job job complete  RoundsCompleted: 4 of 4 rounds; every site contributed to every round",
+        "job job complete  RoundsCompleted: 4 of 4 rounds; every site contributed to every round; the final model has no score",
         "model   runs/job-01/model.safetensors",
         "logs    runs/job-01/logs (what each site's script printed)",
         "report  runs/job-01/report.html",
@@ -118,7 +118,7 @@ def test_with_json_stdout_is_one_document_and_the_lines_go_to_stderr(new_job: Ca
     }  # fmt: skip
     assert {name: found[name] for name in ("job", "state", "model", "rounds", "totalRounds", "metrics")} == {
         "job": "job", "state": "Complete", "model": "runs/job-01/model.safetensors", "rounds": 1, "totalRounds": 1,
-        "metrics": {"mean": 0.5},
+        "metrics": {},  # this job has no final evaluation
     }  # fmt: skip
     assert "job job complete  RoundsCompleted" in done.stderr
 

@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from fedjob import JobFailed, testing
-from fedjob.api import FedAvg, ModelSpec
+from fedjob.api import Acceptance, FedAvg, ModelSpec
 from fedjob.api.accounting import Mechanism, epsilon
 from fedjob.api.v1alpha1.status import Progress
 from fedjob.cluster.status import job_view, views
@@ -98,7 +98,8 @@ def test_the_round_in_which_a_job_fails_is_shown_as_spent(served):
 def test_status_and_report_tell_what_is_outside_epsilon_and_what_masks_tolerate(served):
     w = FedAvg.model_validate({"rounds": 2, "stopWhen": {"metric": "loss", "goal": "Minimize", "value": 0}})
     asked = privacy(metrics="Send", secureAggregation="Masks")
-    result, run, _ = served(w, privacy=asked, start={"w": np.zeros(50_000, "f4")})
+    accept = [Acceptance(reason="MetricNotReported")]
+    result, run, _ = served(w, privacy=asked, start={"w": np.zeros(50_000, "f4")}, accept=accept)
     sigma = 2 * run.progress.spent._noise["a"].multiplier
     assert result.params["w"].std() == pytest.approx(sigma * (2 / 3) ** 0.5, rel=0.02)
     now = status(run.progress, run.coordinator)
