@@ -3316,18 +3316,20 @@ spec:
             && [self.spec.?workflow.?stopWhen.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))]
             == [oldSelf.spec.?workflow.?stopWhen.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))]
             && [self.spec.?workflow.?stopWhen.?value] == [oldSelf.spec.?workflow.?stopWhen.?value] && [self.spec.?workflow.?stopWhen.?patienceRounds]
-            == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.or(oldSelf.?status.?defaultsVersion.hasValue()
-            ? optional.none() : optional.of(false))] == [oldSelf.spec.?workflow.?options.?evaluate.or(oldSelf.?status.?defaultsVersion.hasValue()
-            ? optional.none() : optional.of(false))] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')] == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')]
-            && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
-            ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type in [''FedBuff''] ? 1.0 : 0.1)]
-            == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff''] ? 1.0 : 0.1)] && [self.spec.?workflow.?options.?maxStaleness.orValue(16)]
-            == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)] && [self.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] ==
-            [oldSelf.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] && [self.spec.?workflow.?options.?peers.orValue(''Auto'')] == [oldSelf.spec.?workflow.?options.?peers.orValue(''Auto'')]
-            && [self.spec.?workflow.?options.?replicas.orValue(2)] == [oldSelf.spec.?workflow.?options.?replicas.orValue(2)] && [self.spec.?workflow.?options.?publish.orValue(true)]
-            == [oldSelf.spec.?workflow.?options.?publish.orValue(true)] && [self.spec.?workflow.?options.?order.orValue(''Fixed'')] == [oldSelf.spec.?workflow.?options.?order.orValue(''Fixed'')]
-            && [self.spec.?workflow.?options.?neighbors.orValue(1)] == [oldSelf.spec.?workflow.?options.?neighbors.orValue(1)] && [self.spec.?workflow.?options.?top.orValue(''top'')]
-            == [oldSelf.spec.?workflow.?options.?top.orValue(''top'')] && [self.spec.?workflow.?options.?topTensors.orValue([''top.*''])] == [oldSelf.spec.?workflow.?options.?topTensors.orValue([''top.*''])]
+            == [oldSelf.spec.?workflow.?stopWhen.?patienceRounds] && [self.spec.?workflow.?options.?evaluate.or(self.spec.workflow.type in [''CrossSiteEvaluation'',
+            ''PeerCrossSiteEvaluation''] ? optional.of(true) : oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(false))]
+            == [oldSelf.spec.?workflow.?options.?evaluate.or(oldSelf.spec.workflow.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'']
+            ? optional.of(true) : oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(false))] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
+            == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
+            ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
+            in [''FedBuff''] ? 1.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff'']
+            ? 1.0 : 0.1)] && [self.spec.?workflow.?options.?maxStaleness.orValue(16)] == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)]
+            && [self.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] == [oldSelf.spec.?workflow.?options.?stalenessExponent.orValue(0.5)]
+            && [self.spec.?workflow.?options.?peers.orValue(''Auto'')] == [oldSelf.spec.?workflow.?options.?peers.orValue(''Auto'')] && [self.spec.?workflow.?options.?replicas.orValue(2)]
+            == [oldSelf.spec.?workflow.?options.?replicas.orValue(2)] && [self.spec.?workflow.?options.?publish.orValue(true)] == [oldSelf.spec.?workflow.?options.?publish.orValue(true)]
+            && [self.spec.?workflow.?options.?order.orValue(''Fixed'')] == [oldSelf.spec.?workflow.?options.?order.orValue(''Fixed'')] && [self.spec.?workflow.?options.?neighbors.orValue(1)]
+            == [oldSelf.spec.?workflow.?options.?neighbors.orValue(1)] && [self.spec.?workflow.?options.?top.orValue(''top'')] == [oldSelf.spec.?workflow.?options.?top.orValue(''top'')]
+            && [self.spec.?workflow.?options.?topTensors.orValue([''top.*''])] == [oldSelf.spec.?workflow.?options.?topTensors.orValue([''top.*''])]
             && [self.spec.?workflow.?options.?bottoms.orValue(''Sequential'')] == [oldSelf.spec.?workflow.?options.?bottoms.orValue(''Sequential'')]
             && [self.spec.?workflow.?options.?batchTimeoutSeconds.orValue(600)] == [oldSelf.spec.?workflow.?options.?batchTimeoutSeconds.orValue(600)]
             && [self.spec.?workflow.?options.?drift.orValue(false)] == [oldSelf.spec.?workflow.?options.?drift.orValue(false)] && [self.spec.?workflow.?options.?mu.orValue(self.spec.workflow.type

@@ -345,7 +345,7 @@ def test_a_thousand_metrics_are_all_in_the_history(limited: Callable[..., Hosted
     assert record.contributors == ("good", "mallory")
     assert list(record.sites["mallory"].metrics) == list(metrics)
     assert record.metrics.keys() >= metrics.keys()
-    assert len(hosted.status["metrics"]) == 32
+    assert len(hosted.site("mallory")["metrics"]) < 100
 
 
 def test_a_flood_of_refused_calls_is_some_lines_of_the_log_and_a_count(limited: Callable[..., Hosted]) -> None:

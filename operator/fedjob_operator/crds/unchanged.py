@@ -65,7 +65,10 @@ def _values(node: Schema, root: str, path: str, by_type: Mapping[str, Schema]) -
         yield f"{value}.orValue({{}})"
     elif former := [each[FORMER_DEFAULT] for each in (node, *by_type.values()) if FORMER_DEFAULT in each]:
         # Today's default depends on the job. Earlier definitions stored theirs in the jobs that still have it.
-        yield f"{value}.or({_HAS_NEW_DEFAULTS} ? optional.none() : optional.of({_literal(former[0])}))"
+        default = f"{_HAS_NEW_DEFAULTS} ? optional.none() : optional.of({_literal(former[0])})"
+        if unchanged := [kind for kind, own in by_type.items() if own.get("default") is not None]:
+            default = f"{root}.workflow.type in {unchanged} ? optional.of({_default(node, root, by_type)}) : {default}"
+        yield f"{value}.or({default})"
     else:
         default = _literal(_DEFAULTS[path]) if path in _DEFAULTS else _default(node, root, by_type)
         yield f"{value}.orValue({default})" if default else value
