@@ -236,8 +236,14 @@ class Averaging(lightning.Callback, transformers.TrainerCallback):
 @pytest.mark.parametrize("kind", TRAINERS[:2])
 @pytest.mark.parametrize("swaps", [False, True])
 def test_a_callback_that_swaps_in_earlier_weights_is_named(kind, swaps):
-    job = federate(kind, lambda model: plain(model.parameters()), lambda: Averaging(swaps))
-    assert ["the callback Averaging replaced weight" in message for _, message in warnings_of(job)] == [True] * swaps
+    def run():
+        return federate(kind, lambda model: plain(model.parameters()), lambda: Averaging(swaps))
+
+    if swaps:
+        with pytest.raises(fedjob.JobFailed, match=r"ModelNotLoaded: .* the callback Averaging replaced weight"):
+            run()
+    else:
+        assert warnings_of(run()) == set()
 
 
 def test_state_that_a_gpu_saved_loads_without_one(monkeypatch):

@@ -78,8 +78,9 @@ def reference(folder: Path) -> Reference:
 
 def job(name: str, sites: Sequence[str], *args: str, **workflow: Any) -> dict[str, Any]:
     """Return a job whose every round needs every site. Its model does not depend on their names."""
+    options = {"evaluate": False, **workflow.get("options", {})}  # the script holds an evaluation
     spec = {
-        "workflow": {"rounds": ROUNDS, "quorum": len(sites), **workflow},
+        "workflow": {"rounds": ROUNDS, "quorum": len(sites), **workflow, "options": options},
         "trainer": {"files": {"train.py": _SCRIPT}},
         "sites": [{"name": site, "args": list(args)} for site in sites],
     }
