@@ -27,6 +27,7 @@ SEARCHES = {
     OPERATOR + "resources/image_rejection.py": "a training image reports its problem only in a termination message",
     RUNTIME + "base/text/script_error.py": "finds a JSON record in a container's termination message",
     OPERATOR + "controllers/federatedjob/end.py": f"{REPETITION}, and {SHARED}",
+    RUNTIME + "server/rounds/record.py": REPETITION,
     OPERATOR + "install_check.py": FOREIGN,
     OPERATOR + "kube/cluster.py": FOREIGN,
     OPERATOR + "kube/site_key.py": REPETITION,

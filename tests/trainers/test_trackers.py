@@ -488,7 +488,8 @@ def test_a_job_with_an_outage_kills_and_a_resume_arrives_once_without_what_is_wi
 ) -> None:
     sites = [{"name": "a", "env": [{"name": "DB_PASSWORD", "value": "s3cret"}]}, "b"]
     workflow = {"rounds": 3, "options": {"evaluate": True}}
-    job = new_job(SCRIPT, sites, workflow=workflow, tracking=[{"type": kind} for kind in TYPES])
+    accept = [{"reason": "ModelNotLoaded"}]  # the script's scores depend only on the round
+    job = new_job(SCRIPT, sites, workflow=workflow, tracking=[{"type": kind} for kind in TYPES], accept=accept)
     (job / "site.yaml").write_text(json.dumps({"rules": [RULE], "limits": {"exchange": {"metrics": "Withhold"}}}))
     for number in (1, 2):
         (job / f"hold-{number}").touch()

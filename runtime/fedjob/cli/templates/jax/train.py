@@ -79,7 +79,6 @@ def main():
             else:
                 fedjob.skip("this process has not trained")
             continue
-
         # JAX arrays are immutable, so receive() has replaced them only in the dicts.
         nnx.update(model, weights["params"], weights["batch_stats"])
         metrics = evaluate(model, x_test, y_test)  # of the global model, before local training
