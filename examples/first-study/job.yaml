@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: first-study}
 spec:
-  workflow: {type: FedAvg, rounds: 5, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 5}
   trainer:
     command: [python, train.py]
     env: [{name: LR, value: "0.1"}]

@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: flower}
 spec:
-  workflow: {type: FedAvg, rounds: 4, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 4}
   trainer:
     command: [python, flower_adapter.py, pyproject.toml, --initial, "linear.task:create_model", --train-config, lr=0.05]
   sites:

@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: heart}
 spec:
-  workflow: {type: FedAvg, rounds: 30, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 30}
   trainer:
     command: [python, train.py]
   sites: # required: the job fails rather than go on without a site whose file is unusable

@@ -6,8 +6,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 10
-    options:
-      evaluate: true
   trainer:
     image: localhost/fedjob-examples:0.6.0
     command:

@@ -4,7 +4,7 @@ metadata: {name: nemo-automodel}
 spec:
   model:
     base: {name: HuggingFaceTB/SmolLM2-135M-Instruct}
-  workflow: {type: FedAvg, rounds: 2, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 2}
   trainer:
     command: [python, train.py, recipe.yaml]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: r-and-python}
 spec:
-  workflow: {type: FedAvg, rounds: 3, quorum: 2, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 3, quorum: 2}
   trainer:
     command: [env]  # runs each site's args as a command
   sites:

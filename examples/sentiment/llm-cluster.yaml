@@ -3,7 +3,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: llm-cluster}
 spec:
-  workflow: {type: FedAvg, rounds: 4, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 4}
   trainer:
     command: [python, llm.py, lora]
     env:

@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: llm-lora}
 spec:
-  workflow: {type: FedAvg, rounds: 4, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 4}
   trainer:
     command: [python, llm.py, lora]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

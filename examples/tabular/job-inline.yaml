@@ -3,7 +3,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: tumours-inline}
 spec:
-  workflow: {type: FedAvg, rounds: 12, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 12}
   sites:
     - name: cancer-centre
     - name: general-hospital

@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: tumours}
 spec:
-  workflow: {type: FedAvg, rounds: 12, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 12}
   trainer:
     command: [python, train.py]
   sites:

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Split
     rounds: 8 # epochs
-    options: {top: bank, topTensors: ["bank.*"], evaluate: true}
+    options: {top: bank, topTensors: ["bank.*"]}
   trainer:
     command: [python, train.py]
   sites:

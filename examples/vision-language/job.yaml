@@ -2,7 +2,7 @@ apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
 metadata: {name: vision-language}
 spec:
-  workflow: {type: FedAvg, rounds: 12, options: {evaluate: true}}
+  workflow: {type: FedAvg, rounds: 12}
   trainer:
     command: [python, train.py]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

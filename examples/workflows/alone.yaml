@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Alone
     rounds: 15
-    options: {evaluate: true, crossSite: true}
+    options: {crossSite: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

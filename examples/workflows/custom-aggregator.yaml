@@ -7,7 +7,6 @@ spec:
     file: sign_vote.py
     customOptions: {agreement: 0.3}
     rounds: 15
-    options: {evaluate: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Ditto
     rounds: 15
-    options: {evaluate: true, mu: 0.1}
+    options: {mu: 0.1}
   trainer:
     command: [python, ditto.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 15
-    options: {evaluate: true}
   trainer:
     command: [python, train.py]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: FedAvgM
     rounds: 15
-    options: {evaluate: true, momentum: 0.6}
+    options: {momentum: 0.6}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

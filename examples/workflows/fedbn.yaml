@@ -5,7 +5,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 15
-    options: {evaluate: true}
   model:
     exchange: {include: ["!norm.*"]}
   trainer:

@@ -6,7 +6,6 @@ spec:
     type: FedBuff
     rounds: 25
     quorum: 2  # updates in each buffer
-    options: {evaluate: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: FedDyn
     rounds: 15
-    options: {evaluate: true, alpha: 0.1}
+    options: {alpha: 0.1}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: FedOpt
     rounds: 15
-    options: {evaluate: true, optimizer: Yogi}
+    options: {optimizer: Yogi}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

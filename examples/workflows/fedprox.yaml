@@ -5,7 +5,7 @@ spec:
   workflow:
     type: FedProx
     rounds: 15
-    options: {evaluate: true, mu: 0.1, drift: true}
+    options: {mu: 0.1, drift: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Gossip
     rounds: 15
-    options: {evaluate: true, neighbors: 1}
+    options: {neighbors: 1}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

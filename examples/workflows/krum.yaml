@@ -6,7 +6,7 @@ spec:
     type: Krum
     rounds: 15
     quorum: 5
-    options: {evaluate: true, attackers: 1, select: 4}
+    options: {attackers: 1, select: 4}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}, {name: hospital-d}, {name: hospital-e}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: NormClipping
     rounds: 15
-    options: {evaluate: true, radius: 1.0}
+    options: {radius: 1.0}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

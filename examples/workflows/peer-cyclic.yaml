@@ -5,7 +5,7 @@ spec:
   workflow:
     type: PeerCyclic
     rounds: 15
-    options: {evaluate: true, order: Random}
+    options: {order: Random}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

@@ -5,7 +5,7 @@ spec:
   workflow:
     type: SCAFFOLD
     rounds: 15
-    options: {evaluate: true, drift: true}
+    options: {drift: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

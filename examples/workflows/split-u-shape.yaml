@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Split
     rounds: 8
-    options: {top: top, topTensors: ["top.*"], bottoms: Parallel, evaluate: true}
+    options: {top: top, topTensors: ["top.*"], bottoms: Parallel}
   trainer:
     command: [python, halves.py]
     env: [{name: U_SHAPE, value: "1"}]

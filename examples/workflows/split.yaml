@@ -5,7 +5,7 @@ spec:
   workflow:
     type: Split
     rounds: 8
-    options: {top: top, topTensors: ["top.*"], bottoms: Sequential, evaluate: true}
+    options: {top: top, topTensors: ["top.*"], bottoms: Sequential}
   trainer:
     command: [python, halves.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: top}]

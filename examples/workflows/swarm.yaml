@@ -5,7 +5,6 @@ spec:
   workflow:
     type: Swarm
     rounds: 15
-    options: {evaluate: true}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}]

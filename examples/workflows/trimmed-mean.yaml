@@ -6,7 +6,7 @@ spec:
     type: TrimmedMean
     rounds: 15
     quorum: 4
-    options: {evaluate: true, attackers: 1}
+    options: {attackers: 1}
   trainer:
     command: [python, train.py]
   sites: [{name: hospital-a}, {name: hospital-b}, {name: hospital-c}, {name: hospital-d}]

@@ -12,6 +12,7 @@ from fedjob.algorithms import WORKFLOWS
 
 FOLDER = Path(__file__).parents[2] / "examples" / "workflows"
 JOBS = {path.stem: yaml.safe_load(path.read_text("utf-8"))["spec"] for path in sorted(FOLDER.glob("*.yaml"))}
+WITHOUT_FINAL_ACCURACY = {"cross-site", "peer-cross-site", "regression", "statistics"}
 
 
 def test_every_workflow_has_an_example():
@@ -25,7 +26,7 @@ def test_every_workflow_has_an_example():
 def test_the_example_completes_and_learns(name, tmp_path):
     run = fedjob.run(FOLDER / f"{name}.yaml", runs=tmp_path)
     assert (run.folder / "report.html").is_file()
-    if JOBS[name]["workflow"].get("options", {}).get("evaluate"):
+    if name not in WITHOUT_FINAL_ACCURACY:
         assert run.metrics["accuracy"] > 0.6
 
 

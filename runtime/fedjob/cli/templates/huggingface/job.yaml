@@ -8,7 +8,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 3
-    options: {evaluate: true} # the sites also score the final model
   trainer:
     command: [python, train.py]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

@@ -6,7 +6,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 10
-    options: {evaluate: true} # the sites also score the final model
   trainer:
     command: [python, train.py]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster; see requirements.txt

@@ -6,7 +6,6 @@ spec:
   workflow:
     type: FedAvg
     rounds: 10
-    options: {evaluate: true} # the sites also score the final model
   trainer:
     command: [python, train.py]
     env: [{name: TEMPLATE_DATA, value: synthetic}] # all sites generate their data
