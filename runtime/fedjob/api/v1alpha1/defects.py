@@ -54,9 +54,9 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         subject="tensor",
     ),
     "InputsDiffer": DefectKind(
-        "The sites give the same weights different table columns or token IDs.",
+        "The sites give the same weights different table columns, token IDs or label IDs.",
         "Select the same columns by name at every site, fix the categories of one-hot columns in a schema, and use the "
-        "same tokenizer.",
+        "same tokenizer and id2label.",
     ),
     "NegativeVariance": DefectKind(
         "A variance of the global model is negative, so the model cannot predict.",

@@ -96,6 +96,22 @@ class ModuleWatch:
         self.recorded_start = known.start
         if why := self.frozen.describe(travelling).mismatch(known):
             raise ValueError(why)
+        self._check_labels(known.settings)
+
+    def _check_labels(self, settings: ModelSettings | None) -> None:
+        """Report a shared classifier of transformers whose outputs mean other classes here than in the job's model."""
+        assert self.frozen is not None
+        traits = self._config.traits
+        if settings is None or not traits.has_global_model or traits.trains_freely:
+            return
+        from .settings import explain_other_labels
+
+        difference = explain_other_labels(self.module, settings)
+        if not difference:
+            return
+        has_personal_layers = any(each.requires_grad for each in self.frozen.list_rest(self._travelling).values())
+        if not has_personal_layers:
+            self._report_defect(Defect("InputsDiffer", difference))
 
     def begin_training(self, exchanged: Collection[str]) -> None:
         """Record what this round trains. exchanged: the names in the global model."""

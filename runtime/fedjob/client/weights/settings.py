@@ -61,6 +61,25 @@ def find_models(module: Any, prefix: str) -> dict[str, Any]:
     return found
 
 
+def explain_other_labels(module: Any, job: ModelSettings) -> str:
+    """Return a label that has another ID in a module than in the job's model; "" if there is none.
+
+    Other names alone prove nothing, because they may be translations.
+    """
+    theirs = job.config.get("id2label")
+    if not isinstance(theirs, dict):
+        return ""
+    models = {plain(prefix): model for prefix, model in find_models(module, "").items()}
+    if job.prefix not in models:
+        return ""
+    ours = models[job.prefix].config.id2label or {}
+    numbers = {str(label): number for number, label in theirs.items()}
+    for number, label in ours.items():
+        if str(label) in numbers and str(theirs.get(str(number))) != str(label):
+            return f"the label {label!r} has the ID {number} here, but {numbers[str(label)]} in the job's model"
+    return ""
+
+
 def _add_configuration(settings: ModelSettings, model: Any) -> ModelSettings:
     generation = getattr(model, "generation_config", None)
     base = base_model_folder()
