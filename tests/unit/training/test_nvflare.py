@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import copy
 import math
 
 import pytest
 import torch
 
-from fedjob import FLModel
+import fedjob
+from fedjob import FLModel, testing
+from fedjob.api import FedAvg, FedProx
 from fedjob.nvflare import scaffold
 from fedjob.nvflare.fedprox import PTFedProxLoss
 
@@ -26,6 +29,27 @@ def test_the_proximal_term_pulls_toward_the_received_model() -> None:
 def test_an_invalid_mu_is_refused(mu: float) -> None:
     with pytest.raises(ValueError, match=f"mu is {mu}, expected"):
         PTFedProxLoss(mu)
+
+
+def train_with_both_terms() -> None:
+    net, term = torch.nn.Linear(1, 1), PTFedProxLoss(mu=0.5)
+    fedjob.init(net.state_dict())
+    while fedjob.is_running():
+        received = fedjob.receive(into=net)
+        optimizer = torch.optim.SGD(net.parameters(), lr=0.1)
+        received.correction.attach(net, optimizer)
+        (net(torch.ones(1)).sum() + term(net, copy.deepcopy(net))).backward()
+        optimizer.step()
+        fedjob.send(FLModel(params=net.state_dict()))
+
+
+@pytest.mark.integration
+def test_the_proximal_term_is_rejected_only_where_the_workflow_adds_it_too() -> None:
+    start = {"weight": torch.zeros(1, 1), "bias": torch.zeros(1)}
+    result = testing.run(FedAvg(rounds=1), start, {"a": testing.Script(train_with_both_terms)})
+    assert result.params["bias"].item() == pytest.approx(-0.1)
+    with pytest.raises(ValueError, match="would count twice"):
+        testing.run(FedProx(rounds=1), start, {"a": testing.Script(train_with_both_terms)})
 
 
 def test_scaffold_needs_a_step() -> None:
