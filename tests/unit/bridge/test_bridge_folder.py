@@ -3,6 +3,7 @@
 import json
 import os
 import re
+from dataclasses import replace
 
 import ml_dtypes
 import numpy as np
@@ -44,13 +45,23 @@ def read(task, model=MODEL):
 @pytest.mark.parametrize(
     "text",
     [
-        '{"id":["t"],"version":[1],"num_examples":[5],"metrics":{"loss":[[0.5]],"auc":["NA"]},"skip":{},"keep":[false]}',
+        '{"id":["t"],"version":[1],"num_examples":[5],"metrics":{"loss":[[0.5]],"auc":["NA"],"f1":["-Inf"]},"skip":{},'
+        '"keep":[false]}',
         '[{"id":"t","num_examples":5e0,"metrics":[{"loss":0.5,"auc":null,"f1":"-Inf"}],"meta":[]}]',
-        '{\r\n "id": "t",\r\n "num_examples": 5.0, "metrics": {"loss": 0.5, "auc": NaN, "f1": []}}\r\n',
+        '{\r\n "id": "t",\r\n "num_examples": 5.0, "metrics": {"loss": 0.5, "auc": NaN, "f1": -Infinity}}\r\n',
     ],
 )
 def test_json_of_other_languages_gives_the_same_result(text, encoding):
-    assert result.parse(text.encode(encoding), "t", "train") == result.Result({"loss": 0.5}, {"num_examples": 5})
+    found = result.parse(text.encode(encoding), "t", "train")
+    np.testing.assert_equal(found.metrics, {"loss": 0.5, "auc": np.nan, "f1": -np.inf})
+    assert replace(found, metrics={}) == result.Result(meta={"num_examples": 5})
+
+
+def test_a_trainer_that_only_trains_leaves_the_final_model_without_a_score(folder):
+    task = finish(prepare(folder), MODEL)
+    found = reading.read(task, "evaluate", MODEL, TaskScores(0, print).add)
+    assert found.metrics == {}
+    assert found.params is None
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,7 @@ def read(folder: Path, kind: str, received: Any, add_scores: Callable[[Any, Any]
     """Return the result in a task's folder, or the reason to skip the task. Raises BridgeError, which names the file."""
     present = names(folder)
     with _opened(folder / RESULT, ANSWER_TEXT.value) as (fd, size):
-        found = result.parse(read_at(fd, size, 0), folder.name, kind)
+        found = result.parse(read_at(fd, size, 0), folder.name, kind, has_weights="result.safetensors" in present)
     if found.skip:
         return found.skip
     if kind == result.INIT:

@@ -14,7 +14,7 @@ VERSION = 1  # of the folder's format
 INIT, TRAIN, EVALUATE = "init", "train", "evaluate"
 _FIELDS = ("version", "id", "num_examples", "num_evaluated", "metrics", "meta", "scores", "keep", "skip")
 _ABSENT: tuple[Any, ...] = (None, [], {})  # jsonlite writes NULL as {}, MATLAB as []
-_NOT_FINITE = ("NA", "NaN", "Inf", "-Inf", "Infinity", "-Infinity")
+_NOT_FINITE = ("NaN", "Inf", "-Inf", "Infinity", "-Infinity")  # JSON has no such numbers, so R quotes them
 
 
 @dataclass(frozen=True)
@@ -28,8 +28,11 @@ class Result:
     skip: str = ""
 
 
-def parse(data: bytes, task_id: str, kind: str) -> Result:
-    """Return the result of a task. Raises BridgeError, which names the field."""
+def parse(data: bytes, task_id: str, kind: str, *, has_weights: bool = False) -> Result:
+    """Return the result of a task. Raises BridgeError, which names the field.
+
+    has_weights: the trainer has also written weights, as one does that answers an evaluation like any other task.
+    """
     try:
         document = _unboxed(json.loads(data, object_pairs_hook=_unique))  # detects a BOM and UTF-16
     except (ValueError, RecursionError) as e:
@@ -57,7 +60,7 @@ def parse(data: bytes, task_id: str, kind: str) -> Result:
         found = "invalid" if "num_examples" in fields else "missing"
         raise BridgeError(f"num_examples is {found}, expected one number above 0; without data, write skip instead")
     scores, keep = _flag(fields, "scores"), _flag(fields, "keep")
-    if kind == EVALUATE and not (scores or "metrics" in fields):
+    if kind == EVALUATE and not (scores or "metrics" in fields or has_weights):
         raise BridgeError("metrics is missing; an evaluation needs metrics, scores or skip")
     meta = {**_object(fields.get("meta", {}), "meta"), "num_examples": examples}
     if "num_evaluated" in fields or "num_evaluated" in meta:
@@ -72,13 +75,15 @@ def _evaluated(given: Any) -> float:
 
 
 def _metrics(given: dict[str, Any]) -> dict[str, float]:
-    """Return the metrics that have a finite value."""
+    """Return the metrics, with NaN for those that have no value."""
     metrics = {}
     for name, boxed in given.items():
         value = _unboxed(boxed)
-        if math.isfinite(number := _number(value)):
+        if isinstance(value, float) or value in _NOT_FINITE:
+            metrics[name] = float(value)
+        elif math.isfinite(number := _number(value)) or value in (*_ABSENT, "NA"):
             metrics[name] = number
-        elif not isinstance(value, float) and value not in (*_ABSENT, *_NOT_FINITE):
+        else:
             raise BridgeError(f"metrics[{name[:60]!r}] is not one number; write each under its own name, unquoted")
     return metrics
 
