@@ -13,7 +13,8 @@ from ..api.defects import Defect
 from ..base.files import atomic_write
 from ..base.text.formatting import plural, round_text
 from ..workflows import stagnation
-from ..workflows.algorithm import State
+from ..workflows.algorithm import State, StatePerSite, typical_model
+from ..workflows.decentralized import holding
 from . import held_models
 from .job_run import JobRun
 
@@ -38,8 +39,18 @@ def note_round(run: JobRun, before: State, after: State) -> None:
 def _is_unchanged(before: State, after: State) -> bool:
     if before.model is not None and after.model is not None:
         return not stagnation.has_changed(before.model, after.model)
-    digest = held_models.model_digest(after)
-    return bool(digest) and digest == held_models.model_digest(before)
+    if isinstance(after, StatePerSite):
+        initial = typical_model(before)  # as no round has changed any model so far
+        return not any(stagnation.has_changed(initial, model) for model in after.site_models.values())
+    digests = _list_digests(after)
+    return bool(digests) and digests == _list_digests(before)
+
+
+def _list_digests(state: State) -> set[str]:
+    """Return the digest of the global model or, in gossip, those of the sites' models."""
+    if digest := held_models.model_digest(state):
+        return {digest}
+    return {file.digest for file in state.held.values()} if isinstance(state, holding.State) else set()
 
 
 def require_training(run: JobRun, state: State) -> None:

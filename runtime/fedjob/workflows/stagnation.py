@@ -16,12 +16,13 @@ _MEAN_ERROR = 1e-14  # relative; a weighted mean of equal numbers may differ fro
 def has_changed(before: Tree, after: Tree) -> bool:
     """Return whether a weight differs by more than rounding. It reads only up to the first difference.
 
-    The statistics of batch normalization count only in a model without other tensors, because a forward pass moves them.
+    Batch statistics and single integers count only in a model without other tensors, because they move without training.
     """
     shapes = {spec.name: spec.shape for spec in after.layout.specs}
     if shapes != {spec.name: spec.shape for spec in before.layout.specs}:
         return True
     statistics = (model_buffers.floats(after.layout) - after.layout.buffers) | model_buffers.counters(after.layout)
+    statistics |= {spec.name for spec in after.layout.specs if spec.count == 1 and spec.dtype not in FLOATS}
     specs = [spec for spec in after.layout.specs if spec.name not in statistics] or list(after.layout.specs)
     for spec in reversed(specs):  # the last layer is the least likely to be frozen
         for block in blocks(spec):

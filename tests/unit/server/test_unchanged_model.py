@@ -6,7 +6,7 @@ import torch
 
 import fedjob
 from fedjob import FLModel, testing
-from fedjob.api import Acceptance, Cyclic, Exchange, FedAvg, FedOpt, Median, Privacy, Swarm
+from fedjob.api import Acceptance, Alone, Cyclic, Exchange, FedAvg, FedOpt, Gossip, Median, Privacy, Swarm
 
 START = {"table": np.linspace(1, 2, 1000, dtype=np.float32), "bias": np.array([0.1, 0.7])}
 MASKS = Privacy.model_validate({"secureAggregation": "Masks"})
@@ -19,6 +19,8 @@ JOBS = {
     "median": (Median, {}),
     "cyclic": (Cyclic, {}),
     "swarm": (Swarm, {}),
+    "gossip": (Gossip, {}),
+    "alone": (Alone, {}),
 }
 
 
@@ -45,7 +47,7 @@ def test_a_job_without_any_change_fails(name):
 
 
 @pytest.mark.parametrize("rounds", [(0,), (2,)], ids=["converged", "warm-up"])
-@pytest.mark.parametrize("name", ["full", "masks", "swarm"])
+@pytest.mark.parametrize("name", ["full", "masks", "swarm", "gossip", "alone"])
 def test_one_change_at_one_site_is_enough(name, rounds):
     workflow, options = JOBS[name]
     assert not testing.run(workflow(rounds=3), START, IDLE | {"b": changing(*rounds)}, **options).warnings
@@ -70,3 +72,11 @@ def test_batch_statistics_are_no_training():
 
     with pytest.raises(fedjob.JobFailed, match="initial weights"):
         testing.run(FedAvg(rounds=2), None, {"a": testing.Script(script)})
+
+
+def test_a_counter_of_steps_is_no_training():
+    def count(received):
+        return FLModel(params={**received.params, "step": np.array(received.params["step"] + 1)})
+
+    with pytest.raises(fedjob.JobFailed, match="initial weights"):
+        testing.run(FedAvg(rounds=2), {**START, "step": np.array(0)}, {"a": count})
