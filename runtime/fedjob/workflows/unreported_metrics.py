@@ -1,7 +1,7 @@
 """The check that sites report the metrics that `stopWhen` and `model.best` name.  PURE
 
-A script may validate at any interval, so only the job's end proves that a metric is missing, unless a round has it under
-another spelling.
+A script may validate at any interval, so only the job's end proves that a metric is missing, unless a round with all
+sites has it under another spelling.
 """
 
 from __future__ import annotations
@@ -16,12 +16,15 @@ from ..base.text.formatting import names_text, plural
 from ..telemetry.records import RoundRecord
 
 _TYPO_SIMILARITY = 0.87  # about one wrong letter in eight
+_LEAST_ABBREVIATION = 3  # letters, as in acc
+_NEUTRAL_WORDS = frozenset({"val", "valid", "validation", "eval", "mean", "avg", "average", "score"})
 
 
 def check_round(spec: JobSpec, metric: str, record: RoundRecord) -> list[Defect]:
     """Return a defect if a round has a metric, which no earlier round had, under another spelling."""
     sent = list(dict.fromkeys([*record.metrics, *(name for site in record.sites.values() for name in site.metrics)]))
-    if metric in sent or _find_other_spelling(metric, sent) is None:
+    has_all_sites = len(record.contributors) >= record.job_sites
+    if metric in sent or not has_all_sites or _find_other_spelling(metric, sent) is None:
         return []
     return [describe(spec, metric, sent, record.round + 1)]
 
@@ -39,21 +42,24 @@ def describe(spec: JobSpec, metric: str, sent: Collection[str], rounds: int) -> 
 
 def _find_other_spelling(metric: str, sent: Collection[str]) -> str | None:
     """Return the sent name that `metric` misspells or abbreviates, such as eval_accuracy for acc."""
-    wanted = _normalize(metric)
-    for name in sent:
-        spelled = _normalize(name)
-        is_of_training = any(word in spelled and word not in wanted for word in ("train", "loss"))
-        adds_words = spelled != wanted and _split(name) < _split(metric)  # val_loss is another metric than loss
-        if is_of_training or adds_words:
-            continue
-        if wanted in spelled or difflib.SequenceMatcher(a=wanted, b=spelled).ratio() >= _TYPO_SIMILARITY:
-            return name
-    return None
+    return next((name for name in sent if _is_spelling_of(_split(metric), _split(name))), None)
 
 
-def _normalize(name: str) -> str:
-    return re.sub(r"[\W_]", "", name.lower())
+def _is_spelling_of(wanted: list[str], sent: list[str]) -> bool:
+    """Return whether two names mean the same. Any other word, such as train, local or a number, makes another metric."""
+    if "".join(wanted) == "".join(sent):
+        return True
+    sent = [word for word in sent if word not in _NEUTRAL_WORDS or any(_is_same_word(own, word) for own in wanted)]
+    return len(wanted) == len(sent) and all(map(_is_same_word, wanted, sent))
 
 
-def _split(name: str) -> set[str]:
-    return set(re.split(r"[\W_]+", name.lower()))
+def _is_same_word(wanted: str, sent: str) -> bool:
+    if not (wanted.isalpha() and sent.isalpha()):
+        return wanted == sent
+    short, long = sorted((wanted, sent), key=len)
+    is_abbreviation = len(short) >= _LEAST_ABBREVIATION and long.startswith(short)
+    return is_abbreviation or difflib.SequenceMatcher(a=wanted, b=sent).ratio() >= _TYPO_SIMILARITY
+
+
+def _split(name: str) -> list[str]:
+    return re.findall(r"[^\W_]+", name.lower())

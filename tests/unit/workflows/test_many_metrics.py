@@ -73,6 +73,8 @@ def test_too_many_or_equal_names_are_an_error_in_the_script():
         ("acuracy", ["accuracy", "loss"], 1),
         ("Accuracy", ["accuracy"], 1),
         ("dice", ["mean_dice"], 1),
+        ("acc", ["eval_accuracy"], 1),
+        ("val_accuracy", ["validation/acc"], 1),
         ("auc", ["accuracy"], 8),
         ("auc", [], 8),
     ],
@@ -94,7 +96,16 @@ def test_a_short_job_without_a_value_of_the_metric_fails_at_its_end_unless_it_ac
 
 
 @pytest.mark.parametrize(
-    ("metric", "always"), [("val_accuracy", "accuracy"), ("accuracy", "train_accuracy"), ("dice", "dice_loss")]
+    ("metric", "always"),
+    [
+        ("val_accuracy", "accuracy"),
+        ("accuracy", "train_accuracy"),
+        ("accuracy", "batch_accuracy"),
+        ("test_accuracy", "best_accuracy"),
+        ("top1_accuracy", "top5_accuracy"),
+        ("dice", "dice_loss"),
+        ("dice", "dice_1"),
+    ],
 )
 def test_a_script_may_validate_only_every_tenth_round(metric, always):
     def score(number):
@@ -103,6 +114,13 @@ def test_a_script_may_validate_only_every_tenth_round(metric, always):
     result = testing.run(stopping_on(metric, 12), START, {"a": site(score)})
     assert result.best["w"][0] == 9
     assert not result.warnings
+
+
+def test_the_site_with_the_named_metric_may_miss_the_first_round():
+    sites = {"a": site(lambda _: {"val_accuracy": 0.5}), "b": site(lambda _: {"accuracy": 0.5})}
+    workflow = stopping_on("accuracy", 2).model_copy(update={"quorum": 1})
+    result = testing.run(workflow, START, sites, faults=testing.Faults(silent={"b": frozenset({0})}))
+    assert result.best["w"][0] == 1
 
 
 @pytest.mark.parametrize(
