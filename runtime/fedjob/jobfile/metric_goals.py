@@ -29,7 +29,8 @@ _QUALIFIERS: Final = frozenset({
     "average", "root", "total", "macro", "micro", "weighted", "balanced", "binary", "categorical", "sparse", "top", "at",
     "k", "score",
 })  # fmt: skip
-_NEGATIONS: Final = frozenset({"neg", "negative", "minus", "inverse"})
+_NEGATIONS: Final = frozenset({"neg", "negative", "negated", "minus", "inv", "inverse"})
+_ARITHMETIC: Final = re.compile(r"^\s*(-|1\s*[-/])")  # as in -loss, 1-dice and 1/mse
 
 
 def infer_goal(metric: str) -> Goal | None:
@@ -70,5 +71,5 @@ def _find_known_goal(metric: str) -> Goal | None:
 
 def _split_words(metric: str) -> list[str]:
     """Return the words of a name in snake case or camel case, without numbers and qualifiers."""
-    spaced = re.sub(r"([a-z]{2})([A-Z])", r"\1 \2", metric)
+    spaced = re.sub(r"([a-z]{2})([A-Z])", r"\1 \2", _ARITHMETIC.sub("inverse ", metric))
     return [word for word in re.findall(r"[^\W\d_]+", spaced.lower()) if word not in _QUALIFIERS]

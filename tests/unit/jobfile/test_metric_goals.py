@@ -18,7 +18,10 @@ HIGHER = (
     "accuracy val_acc top5_accuracy roc_auc AUC f1 f1_macro r2 mean_dice mIoU mAP@50 recall_at_10 average_precision "
     "c_index neg_log_loss log_likelihood"
 )
-UNKNOWN = "score m f r gain accuracy_gap auc_std loss_reduction error_detection_accuracy neg_recall one_minus_loss"
+UNKNOWN = (
+    "score m f r gain accuracy_gap auc_std loss_reduction error_detection_accuracy neg_recall one_minus_loss "
+    "-loss 1-dice 1/mse inv_loss"
+)
 
 
 @pytest.mark.parametrize(("names", "goal"), [(LOWER, "Minimize"), (HIGHER, "Maximize"), (UNKNOWN, None)])
