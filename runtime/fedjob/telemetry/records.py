@@ -74,6 +74,7 @@ class SiteRound:
     evaluated: the number of rows behind each metric, where it is known.
     activities: seconds of "download", "train", "upload" and "idle" since the site's previous update. Empty if the
     server could not time them, and in records of earlier versions.
+    fallback: what `examples` counts if the script has stated none: Steps or Default.
     """
 
     examples: float = 0.0
@@ -88,6 +89,7 @@ class SiteRound:
     bytes_saved: int = 0
     evaluated: Metrics = field(default_factory=dict)
     activities: Mapping[str, float] = field(default_factory=dict)
+    fallback: str = ""
 
 
 @dataclass(frozen=True)
@@ -726,6 +728,8 @@ def to_json(record: object) -> dict[str, Any]:
         del found["evaluateOnly"]
     if found.get("countIsBound") is False:
         del found["countIsBound"]
+    if found.get("fallback") == "":
+        del found["fallback"]
     return found
 
 

@@ -93,3 +93,17 @@ def test_a_site_that_was_never_sampled_needs_a_count_in_the_evaluation(at_end, w
     sites = {"large": site(900, 0.9, at_end, at_end), "small": site(100, 0.5, at_end, at_end)}
     result = testing.run(FedAvg(rounds=1, clients_per_round=1, options={"evaluate": True}), START, sites)
     assert [each.reason for each in result.warnings] == ["ScoresIncomplete"] * warns
+
+
+@pytest.mark.parametrize("fallback", [{}, {"NUM_STEPS_CURRENT_ROUND": 3}])
+def test_a_mean_of_metrics_never_mixes_examples_with_fallbacks(crash_points, fallback):
+    def scoring(accuracy, meta):
+        return lambda model: fedjob.FLModel(
+            params={"w": model.params["w"] + 1}, metrics={"accuracy": accuracy}, meta=meta
+        )
+
+    workflow = FedAvg(rounds=1, options={"evaluate": True, "weighting": "Uniform"})
+    sites = {"a": scoring(0.9, {"num_examples": 900}), "b": scoring(0.5, fallback)}
+    for step in crash_points(range(testing.run(workflow, START, sites).calls)):
+        result = testing.run(workflow, START, sites, faults=testing.Faults(kill_before=frozenset({step})))
+        assert scores(result) == [0.7] * 2

@@ -1,7 +1,8 @@
 """The weight of each site in the mean of a metric.  PURE
 
 A metric is weighted by the rows on which the sites computed it. If a site does not state them, the metric is weighted
-by each site's first update for the rest of the run, so that an unchanged model keeps its score.
+by each site's first update for the rest of the run, so that an unchanged model keeps its score. If only some sites
+state their examples either, all count alike.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ...api.limits import ANSWER_METRICS
+from ...model import WeightSource
 from ...model.header import read_evaluated
 from ...model.task_kinds import EVALUATE
 from ...telemetry.records import RoundRecord
@@ -19,14 +21,21 @@ Weights = dict[str, dict[str, float]]
 """Site -> metric -> weight."""
 
 
+def name_fallback(result: Message) -> str:
+    """Return what the weight of an update counts in place of examples; "" if it does count them."""
+    return "" if result.weight_source == WeightSource.EXAMPLES else str(result.weight_source)
+
+
 @dataclass
 class _Site:
     """A site's earlier rounds.
 
-    examples: of its first update. evaluated: its latest row counts, by metric. uncounted: metrics that came without.
+    examples, fallback: of its first update. evaluated: its latest row counts, by metric. uncounted: metrics that came
+    without.
     """
 
     examples: float = 0.0
+    fallback: str = ""
     evaluated: Mapping[str, float] = field(default_factory=dict)
     uncounted: set[str] = field(default_factory=set)
 
@@ -45,7 +54,9 @@ class MetricWeights:
                 continue
             for name, part in record.sites.items():
                 site = self._sites.setdefault(name, _Site())
-                site.examples = site.examples or part.examples
+                if not site.examples:
+                    site.examples = part.examples
+                    site.fallback = part.fallback
                 site.evaluated = part.evaluated or site.evaluated
                 if len(site.uncounted) < ANSWER_METRICS.value:  # a site could invent names in every round
                     site.uncounted |= part.metrics.keys() - part.evaluated.keys()
@@ -73,9 +84,15 @@ class MetricWeights:
 
     def _count_examples(self, results: Sequence[Message]) -> list[float]:
         """Return the examples in each site's first update; if a site has none, those that all state in this round."""
-        if self._find_untrained(results):
-            return [result.num_examples for result in results]
-        return [self._site_of(result).examples or result.num_examples for result in results]
+        has_untrained = bool(self._find_untrained(results))
+        counts = [_read_count(each) if has_untrained else self._find_first_count(each) for each in results]
+        fallbacks = {count.fallback for count, result in zip(counts, results, strict=True) if result.metrics}
+        are_comparable = len(fallbacks) <= 1
+        return [count.examples if are_comparable else 1.0 for count in counts]
+
+    def _find_first_count(self, result: Message) -> _Site:
+        site = self._site_of(result)
+        return site if site.examples else _read_count(result)
 
     def find_unweighted(self, results: Sequence[Message]) -> list[str]:
         """Return the sites in an evaluation that have given no count at all, although others have in their updates."""
@@ -88,3 +105,9 @@ class MetricWeights:
 
     def _site_of(self, result: Message) -> _Site:
         return self._sites.get(result.sender) or _Site()
+
+
+def _read_count(result: Message) -> _Site:
+    """Return the examples that a result states. An evaluation does not name their source, and 1 is its default."""
+    has_default = result.kind == EVALUATE.name and result.num_examples == 1
+    return _Site(result.num_examples, WeightSource.DEFAULT if has_default else name_fallback(result))

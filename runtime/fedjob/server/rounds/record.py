@@ -17,7 +17,7 @@ from ...workflows.aggregation import mean_metrics
 from ...workflows.peers import Message
 from ...workflows.ranking import Score, SiteScore
 from .coordinator import Coordinator
-from .metric_weights import Weights
+from .metric_weights import Weights, name_fallback
 from .task import TaskKey
 
 _SAME_MEAN = 0.01  # relative; equal shares of held-out rows still differ by their rounding
@@ -45,7 +45,9 @@ def round_record(
         records[name] = replace(records[name], metrics=job.details.site_metrics[name])
     included, wire = last.sizes() if last else (0, 0)
     for name, answer in answers.items():
-        records[name] = replace(records[name], evaluated=job.metric_weights.count_rows(answer))
+        records[name] = replace(
+            records[name], evaluated=job.metric_weights.count_rows(answer), fallback=name_fallback(answer)
+        )
     scored = list(answers.values())
     means = _means(scored, job.metric_weights.weigh(scored))
     _check_weights(job, scored, means)
