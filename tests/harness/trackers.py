@@ -9,9 +9,9 @@ import signal
 import struct
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -44,9 +44,14 @@ def scored(
 
 
 def write_run(
-    folder: Path, *records: RoundRecord | LoggedValue, uid: str = "uid", state: Any = "Complete", **spec: Any
+    folder: Path,
+    *records: RoundRecord | LoggedValue,
+    uid: str = "uid",
+    state: Any = "Complete",
+    status: Mapping[str, Any] | None = None,
+    **spec: Any,
 ) -> Path:
-    """Create a run folder, or add to it."""
+    """Create a run folder, or add to it. status: further fields of its status."""
     folder.mkdir(parents=True, exist_ok=True)
     spec = {"trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}, {"name": "b"}], **spec}
     spec.setdefault("workflow", {"rounds": 3})
@@ -55,7 +60,8 @@ def write_run(
     append(folder / "history.jsonl", *(each for each in records if isinstance(each, RoundRecord)))
     append(folder / "metrics.jsonl", *(each for each in records if isinstance(each, LoggedValue)))
     sites = tuple(SiteStatus(site["name"]) for site in spec["sites"])
-    write_status(folder / "status.json", Status(JobRef("job", uid), state, sites=sites, updated_at=NOW + 100))
+    written = Status(JobRef("job", uid), state, sites=sites, updated_at=NOW + 100)
+    write_status(folder / "status.json", replace(written, **status or {}))
     return folder
 
 

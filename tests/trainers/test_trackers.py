@@ -6,6 +6,7 @@ import contextlib
 import json
 import math
 import os
+import re
 import shutil
 import signal
 import socket
@@ -32,7 +33,7 @@ from fedjob.results.trackers.companion import Companion
 from fedjob.results.trackers.follower import Follower, Progress
 from fedjob.results.trackers.source import RunFolder
 from fedjob.results.trackers.target import Target
-from fedjob.telemetry.records import LoggedValue, read_history, read_metrics
+from fedjob.telemetry.records import FinalModel, LoggedValue, read_history, read_metrics
 from harness import proc
 from harness.patience import wait_until
 from harness.policies import RULE
@@ -126,7 +127,7 @@ def tracker(request: pytest.FixtureRequest, tmp_path: Path) -> Tracker:
 
 
 def assert_as_in_the_report(runs: Runs, folder: Path) -> None:
-    """Assert that a tracker has each metric and logged value of a run folder once, and no other."""
+    """Assert that a tracker has each metric and logged value of a run folder once, and no other but blanks."""
     wanted = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
     for record in read_history(folder / "history.jsonl"):
         for run, metrics in {"": record.metrics, **{s: part.metrics for s, part in record.sites.items()}}.items():
@@ -136,7 +137,7 @@ def assert_as_in_the_report(runs: Runs, folder: Path) -> None:
         curve = wanted[each.site, f"logged/{each.key}"]
         curve.append((len(curve) if each.step is None else each.step, each.value))
     found = {
-        (run, name.replace("_at_", "@")): counted(points)
+        (run, name.replace("_at_", "@")): counted(point for point in points if not math.isnan(point[1]))
         for run, own in runs.items()
         for name, points in own.curves.items()
         if not name.startswith(("fedjob/", "cross_site/", "statistics/"))
@@ -162,6 +163,23 @@ def test_awkward_names_and_values_arrive_once_each(tracker: Tracker, tmp_path: P
         assert sorted(value for [(_, value)] in curves) == sorted(wanted)
     assert counted(runs["b"].curves["logged/odd"]) == counted(odd)
     assert runs[""].state in ("FINISHED", "Complete", "exit 0")
+
+
+def test_an_earlier_score_is_not_the_result_of_a_run_and_the_run_continues(tracker: Tracker, tmp_path: Path) -> None:
+    status = {"model": FinalModel(digest="0" * 64), "accepted": {"SitesDiffer (site b)": ""}}
+    run = write_run(tmp_path / "job-01", scored(0, 9), status=status)
+    assert [tracker.add(run).added > 0 for _ in range(2)] == [True, False]
+    [runs] = tracker.read()
+    assert "SitesDiffer (site b)" in runs[""].text
+    if tracker.target.type == "WandB":  # its results are in a summary, beside the curves
+        assert all(re.search(r'key: "loss"\s+value_json: "null"', own.text) for own in runs.values())
+    else:
+        assert [counted(own.curves["loss"]) for own in runs.values()] == [counted([(1, 9), (2, math.nan)])] * 3
+
+    tracker.add(write_run(run, scored(1, 8), scored(2, 7, kind="Evaluate"), status=status))
+    [runs] = tracker.read()
+    assert_as_in_the_report(runs, run)
+    assert max(runs[""].curves["loss"]) == (3, 7)
 
 
 @pytest.mark.sample(1)

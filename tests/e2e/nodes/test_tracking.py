@@ -139,7 +139,8 @@ def tracking(job: Submitted, reason: str) -> None:
 
 
 def everything(name: str) -> list[tuple[str, str, list[int], list[int]]]:
-    rounds, logged = list(range(1, ROUNDS + 1)), list(range(ROUNDS * STEPS))
+    tasks = ROUNDS + 1  # with the final evaluation
+    rounds, logged = list(range(1, tasks + 1)), list(range(tasks * STEPS))
     return sorted([(name, "FINISHED", rounds, []), *((site, "FINISHED", rounds, logged) for site in HOSPITALS)])
 
 

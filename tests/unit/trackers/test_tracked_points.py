@@ -49,6 +49,26 @@ def test_a_repeated_round_has_one_point_with_the_last_value_that_was_known() -> 
     assert losses(*records, afterwards=True) == [(1, 9), (2, 7), (3, 5), (4, 4)]
 
 
+@pytest.mark.parametrize(
+    ("last", "has_model", "unscored"),
+    [
+        (scored(1, 8, kind="Evaluate"), True, []),
+        (scored(1, 8, kind="Evaluate", sites="a"), True, ["b"]),
+        (RoundRecord(1, "Evaluate"), True, [JOB, "a", "b"]),
+        (scored(0, 9), True, [JOB, "a", "b"]),
+        (scored(0, 9), False, []),
+    ],
+)
+def test_the_metrics_of_a_run_without_a_final_score_end_with_a_blank(
+    last: RoundRecord, has_model: bool, unscored: list[str]
+) -> None:
+    points = RoundPoints(as_it_is)
+    for record in (scored(0, 9), last):
+        list(points.of(record))
+    blanks = points.list_blanks(0, has_model=has_model)
+    assert [blank[:3] for blank in blanks] == [(run, "loss", 2) for run in unscored]
+
+
 @pytest.mark.parametrize("stepped", [True, False])
 def test_a_restarted_script_gives_the_values_of_the_report(tmp_path: Path, stepped: bool) -> None:
     parts = [(0, "p", range(3)), (1, "p", range(2)), (1, "q", range(3)), (1, "r", range(1)), (2, "r", range(2))]

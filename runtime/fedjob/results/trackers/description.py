@@ -13,7 +13,7 @@ from ...api.accounting import Mechanism, epsilon
 from ...telemetry.privacy import most_trainings, rounded_up, uncounted_sites
 from ...telemetry.records import SiteEpsilon, Status
 from .parameters import Parameters, parameters
-from .points import JOB, Epsilon, milliseconds
+from .points import JOB, Epsilon, Point, milliseconds
 
 
 @dataclass(frozen=True)
@@ -22,6 +22,8 @@ class Description:
 
     name: of its parent run. state: Running, Complete, Failed or Interrupted. started_ms, ended_ms: 0 if unknown.
     parameters: by run, also of those that have none. facts: of the parent run; they change as the job goes on.
+    blanks: once the job is complete, a NaN for each metric of the runs that have no score for its final model. Store
+    them if the tracker shows the last value of a curve as the run's result. No mark counts them.
     """
 
     uid: str
@@ -32,6 +34,7 @@ class Description:
     ended_ms: int
     parameters: Mapping[str, Parameters]
     facts: Mapping[str, str]
+    blanks: tuple[Point, ...] = ()
 
     def key(self, branch: int) -> str:
         """Return the ID of the job's runs. branch: number of IDs under which the tracker has other points."""
@@ -46,6 +49,8 @@ def describe(name: str, job: FederatedJob | None, status: Status, started: float
     state = "Running" if alive else status.state if status.ended else "Interrupted"
     facts = {"job": status.job.name, "uid": status.job.uid, "attempt": str(status.job.attempt), "state": state}
     facts |= {"reason": "" if alive else status.reason, "model_digest": "" if alive else status.model.digest}
+    if status.accepted:
+        facts["accepted_defects"] = "; ".join(status.accepted)
     if status.privacy and status.privacy.sites and not alive:
         facts["epsilon_spent"] = str(max(each.epsilon for each in status.privacy.sites.values()))
     if status.privacy and status.privacy.unverified:

@@ -74,6 +74,13 @@ class _Reading:
                 if self.tally.is_new("logged", point):
                     yield "logged", point
 
+    def add_blanks(self, description: Description) -> Description:
+        """Return a description with the blanks of a complete job. Call it after the last points."""
+        if description.state != "Complete":
+            return description
+        has_model = bool(description.facts["model_digest"])
+        return replace(description, blanks=self._rounds.list_blanks(description.ended_ms, has_model=has_model))
+
 
 class Follower(threading.Thread):
     """Copies a run to a tracker. It is a daemon, so a tracker that hangs holds up nothing else."""
@@ -171,7 +178,8 @@ class Follower(threading.Thread):
             running = description.state == "Running"
             self._send(sink, reading, reading.new_points(epsilon, final=not running))
             if description != described and not reading.tally.behind:
-                sink.describe(described := description)
+                described = description
+                sink.describe(reading.add_blanks(description))
             total, note = reading.tally.points, _note(reading, running=running)
             self.progress, self._failures = replace(self.progress, values=total, total=total, error="", note=note), 0
             if not running:

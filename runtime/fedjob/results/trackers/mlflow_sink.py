@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import os
 import re
 import time
@@ -72,7 +73,7 @@ class MlflowSink:
 
     def write(self, run: str, stream: Stream, points: Sequence[Point], mark: Mark) -> None:
         """Add points and their mark in one request; MLflow stores the tag last."""
-        metrics = [self._entities.Metric(each.name, each.value, each.time_ms, each.step) for each in points]
+        metrics = self._convert(points)
         tags = [self._entities.RunTag(f"fedjob.{stream}", mark.text)]
         with self._explained():
             self._request(self._client.log_batch, self._run(run).info.run_id, metrics, tags=tags, synchronous=True)
@@ -88,6 +89,7 @@ class MlflowSink:
             for run in sorted(self._runs, reverse=True):  # the parent ends last
                 found = self._runs[run]
                 self._annotate(run, found, description)
+                self._end_curves(found, [each for each in description.blanks if each.run == run])
                 if state == "RUNNING" != found.info.status:
                     self._request(self._client.update_run, found.info.run_id, state)
                 elif state != "RUNNING" and (found.info.status, found.info.end_time) != (state, description.ended_ms):
@@ -95,6 +97,15 @@ class MlflowSink:
 
     def close(self) -> None:
         """Do nothing: every request is complete."""
+
+    def _convert(self, points: Iterable[Point]) -> list[Any]:
+        return [self._entities.Metric(each.name, each.value, each.time_ms, each.step) for each in points]
+
+    def _end_curves(self, found: Any, blanks: Sequence[Point]) -> None:
+        """Add the blanks that a run lacks."""
+        lacking = [each for each in blanks if not math.isnan(found.data.metrics.get(each.name, 0.0))]
+        if lacking:
+            self._request(self._client.log_batch, found.info.run_id, self._convert(lacking), synchronous=True)
 
     def _annotate(self, run: str, found: Any, description: Description) -> None:
         names, had = Names(for_mlflow), found.data.params

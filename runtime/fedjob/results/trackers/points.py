@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from ...telemetry.coverage import lacks_final_score
 from ...telemetry.privacy import charged_sites
 from ...telemetry.records import LoggedValue, Moments, RoundRecord
 from .names import LOGGED, OWN, Names, Spelling
@@ -46,17 +47,40 @@ class RoundPoints:
         self._revised: dict[tuple[str, str, int], float] = {}
         self._latest = ahead._revised if ahead else {}
         self._charged: dict[str, tuple[int, int]] = {}  # by site: number of its rounds, and the last one
+        self._metrics: dict[tuple[str, str], None] = {}  # run and name, in the order of their first values
+        self._newest: RoundRecord | None = None
 
     def of(self, record: RoundRecord, epsilon: Epsilon | None = None) -> Iterator[Point]:
         """Yield the points that a record adds. epsilon: None without differential privacy."""
+        self._newest = record
         step, time_ms = _step(record.round + 1), milliseconds(record.time)
         for run, prefix, key, value in (*_scores(record), *_figures(record), *self._spent(record, epsilon)):
             name = self._names.of(key, prefix)
+            if not prefix:
+                self._metrics[run, name] = None
             if step <= self._last_steps.get((run, name), -1):
                 self._revised[run, name, step] = value
             else:
                 self._last_steps[run, name] = step
                 yield Point(run, name, step, self._latest.get((run, name, step), value), time_ms)
+
+    def list_blanks(self, time_ms: int, *, has_model: bool) -> tuple[Point, ...]:
+        """Return a NaN for each metric of the runs that have not scored the result of a complete job.
+
+        Trackers show the last value of a curve as the run's result, which would be the score of an earlier model.
+        """
+        newest = self._newest
+        if newest is None:
+            return ()
+        if newest.kind == "Evaluate":
+            scored = {run for run, prefix, _, _ in _scores(newest) if not prefix}
+            step = _step(newest.round + 1)
+        elif lacks_final_score(newest, has_model=has_model):
+            scored = set()
+            step = _step(newest.round + 2)
+        else:
+            return ()
+        return tuple(Point(run, name, step, math.nan, time_ms) for run, name in self._metrics if run not in scored)
 
     def _spent(self, record: RoundRecord, epsilon: Epsilon | None) -> Iterator[tuple[str, str, str, float]]:
         if epsilon is None or record.kind == "Evaluate":

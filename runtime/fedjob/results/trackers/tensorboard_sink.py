@@ -29,18 +29,23 @@ from .sink import Emptied, locked
 _FILE = "events.out.tfevents.0.fedjob"
 _LOCK = ".lock"
 _TEXT = "fedjob/job"  # no metric has this name
+_BLANK = "The final model has no score."  # describes the scalars that no mark counts
 _HEADER, _CHECKSUM = struct.Struct("<QI"), struct.Struct("<I")
 
 
 @dataclass
 class _Events:
-    """What an event file has. size: bytes of its whole records. texts: number of descriptions; text: the last."""
+    """What an event file has. size: bytes of its whole records. texts: number of descriptions; text: the last.
+
+    blanks: the name and step of each.
+    """
 
     size: int = 0
     marks: dict[Stream, Mark] = field(default_factory=lambda: dict.fromkeys(STREAMS, Mark()))
     texts: int = 0
     text: bytes = b""
     has_parameters: bool = False
+    blanks: set[tuple[str, int]] = field(default_factory=set)
 
 
 class TensorBoardSink:
@@ -77,6 +82,10 @@ class TensorBoardSink:
             if (said := text.value[0].tensor.string_val[0]) != had.text:
                 events.append(Event(wall_time=seconds, step=had.texts, summary=text))
                 had.texts, had.text = had.texts + 1, said
+            for blank in description.blanks:
+                if blank.run == run and (blank.name, blank.step) not in had.blanks:
+                    events.append(_blank(blank))
+                    had.blanks.add((blank.name, blank.step))
             self._append(run, events)
 
     def close(self) -> None:
@@ -124,6 +133,12 @@ def _scalar(point: Point) -> Any:
     return event
 
 
+def _blank(point: Point) -> Any:
+    event = _scalar(point)
+    event.summary.value[0].metadata.summary_description = _BLANK
+    return event
+
+
 def _read(path: Path) -> _Events:
     found = _Events()
     try:
@@ -134,7 +149,9 @@ def _read(path: Path) -> _Events:
         for record in _records(file):
             event, found.size = Event.FromString(record), file.tell()
             for value in event.summary.value:
-                if value.HasField("simple_value"):
+                if value.metadata.summary_description == _BLANK:
+                    found.blanks.add((value.tag, event.step))
+                elif value.HasField("simple_value"):
                     stream: Stream = "logged" if value.tag.startswith(LOGGED) else "rounds"
                     found.marks[stream] = found.marks[stream].after(round(event.wall_time * 1000))
                 elif value.tag == _TEXT:

@@ -119,6 +119,8 @@ class WandbSink:
         for run, parameters in description.parameters.items():
             self._run(run).config.update(parameters, allow_val_change=True)
         self._run(JOB).summary.update({f"{OWN}{name}": text for name, text in description.facts.items()})
+        for blank in description.blanks:
+            self._run(blank.run).summary[blank.name] = blank.value
         if description.state == "Running":
             return
         runs, self._runs = list(self._runs.values()), {}
