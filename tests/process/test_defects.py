@@ -6,6 +6,9 @@ import numpy as np
 import pytest
 from safetensors.numpy import load
 
+from fedjob.results.complete_run import CompleteRun
+from fedjob.results.report.results import results
+from fedjob.results.report.summary import read_outcome
 from harness.policies import checking
 
 # While the file `broken` exists, the last rank of site b finds a defect in the second round, and its update is wrong.
@@ -66,3 +69,6 @@ def test_an_accepted_defect_is_in_the_report_and_a_policy_keeps_its_words(new_jo
     run = job.run("--policy", "site.yaml", "--resume", "--set", "accept=[{reason: TensorsNotExchanged, tensor: he*}]")
     np.testing.assert_allclose(load(run.model)["w"], 4)
     assert "Accepted as intended: TensorsNotExchanged (tensor he*)" in (run.folder / "report.html").read_text()
+    assert "Accepted as intended: TensorsNotExchanged (tensor he*)" in job.output
+    assert CompleteRun(run.folder).accepted == ("TensorsNotExchanged (tensor he*)",)
+    assert results(read_outcome(run.folder), run.folder, None).accepted == ("TensorsNotExchanged (tensor he*)",)

@@ -116,7 +116,8 @@ fedjob.send(fedjob.FLModel(params=dict(w=fedjob.receive().params["w"] + 1), metr
 """
     job = new_job(script, "a", workflow={"rounds": 1})
     command = ["prlimit", "--nofile=256:2048", sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", "-o", "json"]
-    assert json.loads(subprocess.check_output(command, cwd=job / "."))["sites"][0]["metrics"] == {"limit": 2048}
+    folder = json.loads(subprocess.check_output(command, cwd=job / "."))["folder"]
+    assert json.loads((job / folder / "history.jsonl").read_text())["metrics"] == {"limit": 2048}
 
 
 @pytest.mark.nightly

@@ -5,6 +5,8 @@ import json
 import pytest
 
 from fedjob.results.complete_run import CompleteRun
+from fedjob.results.report.results import results
+from fedjob.results.report.summary import read_outcome
 from harness.policies import RULE
 
 pytestmark = pytest.mark.integration
@@ -60,6 +62,7 @@ def test_a_script_that_counts_its_rounds_leaves_the_final_model_without_a_score(
     run = complete(FIXED_LOOP, kind, **spec)
     assert "the final model has no score, because the scripts ended" in run.status["message"]
     assert (CompleteRun(run.folder).metrics, run.status["metrics"]) == ({}, {})
+    assert [site.metrics for site in results(read_outcome(run.folder), run.folder, None).sites] == [{}] * 3
     assert "not the final model" in " ".join(run.job.output.split())
     assert CompleteRun(run.folder).missing_sites == ()
 

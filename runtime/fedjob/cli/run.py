@@ -112,7 +112,8 @@ def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: 
     if code != 0 and (status := this.status()) and status.state == "Failed":
         say_error(f"logs    {folder / 'logs'}")
         say_error(f"failed: {status.reason}: {status.message}")
-        if (done := status.progress.completed_rounds) and NEW_RUN not in status.message:
+        needs_new_run = NEW_RUN in status.message or status.reason == "ModelUnchanged"  # found after the last round
+        if (done := status.progress.completed_rounds) and not needs_new_run:
             first = "correct the cause, then " if status.reason in _REPEATING else ""
             say_error(f"{plural(done, 'round')} completed; {first}resume with: {again}")
     if this.unwritten:

@@ -64,6 +64,11 @@ class CompleteRun:
         return tuple(site.name for site in read_outcome(self.folder).missing_sites)
 
     @property
+    def accepted(self) -> tuple[str, ...]:
+        """The defects that the job has accepted, such as "SitesDiffer (site c, column dose)"."""
+        return tuple(read_outcome(self.folder).status.accepted)
+
+    @property
     def external(self) -> list[dict[str, Any]]:
         """The external validation: an entry for each site with `evaluateOnly`, and each of the models "final" and "best".
 

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from ..base.text.absences import grouped
 from ..base.text.formatting import count_text, names_text, plural
-from .records import AucInterval, FeatureStatistics, Missing, Moments, RoundRecord
+from .records import AucInterval, FeatureStatistics, Missing, Moments, RoundRecord, Status
+from .warnings import MODEL_NOT_LOADED
 
 _TOLERANCE = 0.002
 
@@ -114,3 +115,9 @@ def lacks_final_score(last: RoundRecord | None, *, has_model: bool) -> bool:
     if last.kind == "Evaluate":
         return not last.metrics
     return has_model or last.details.own_models
+
+
+def may_score_own_weights(status: Status) -> bool:
+    """Return whether a job accepts scripts that do not load its model, or was stored with a warning about them."""
+    is_accepted = any(entry.startswith(MODEL_NOT_LOADED) for entry in status.accepted)
+    return is_accepted or any(warning.reason == MODEL_NOT_LOADED for warning in status.warnings)

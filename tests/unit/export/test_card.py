@@ -160,6 +160,12 @@ def test_a_stored_run_without_probes_has_an_unverified_epsilon(tmp_path: Path) -
     assert "the limit was 2.0 (unverified" in card_of(copy_run(tmp_path, **noised, warnings=skipped))
 
 
+def test_scores_of_a_script_that_need_not_load_the_model_are_not_credited_to_it(tmp_path: Path) -> None:
+    doubt = "may have scored weights of their own"
+    assert doubt not in card_of(copy_run(tmp_path / "loaded"))
+    assert doubt in card_of(copy_run(tmp_path, accepted={"ModelNotLoaded (site a)": ""}))
+
+
 def test_a_card_of_a_cluster_job_names_its_images(tmp_path: Path) -> None:
     folder = copy_run(tmp_path)
     (folder / "images.json").write_text('{"trainer": "example.com/train"}')

@@ -17,7 +17,7 @@ from ...base.text.formatting import metric_text, plural
 from ...base.text.sanitize import one_line
 from ...jobfile.delta import find_large_deltas
 from ...telemetry import missing_sites
-from ...telemetry.coverage import describe_interval, metric_sites
+from ...telemetry.coverage import describe_interval, may_score_own_weights, metric_sites
 from ...telemetry.privacy import UNVERIFIED
 from ...telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
 from .lineage import Lineage
@@ -173,6 +173,8 @@ def _describe_evaluation(run: Run) -> Iterator[str]:
         yield "The job recorded no evaluation of this model."
         return
     yield "These results combine what the sites reported for this model. The job's script chose the evaluation data."
+    if may_score_own_weights(run.status):
+        yield "**The sites may have scored weights of their own instead of this model** (see ModelNotLoaded)."
     record = _find_evaluation(run)
     coverage = _describe_coverage(run, record) if record else {}
     rows = [(name, metric_text(value), coverage.get(name, "not recorded")) for name, value in metrics.items()]

@@ -14,8 +14,8 @@ from .summary import Outcome
 class SiteResults:
     """Results of one site.
 
-    rounds: number of rounds with its update. examples: in the last one. metrics: of the newest global model that it
-    scored. logged: last value of each key.
+    rounds: number of rounds with its update. examples: in the last one. metrics: of the model that `Results.metrics`
+    scores; before the run is complete, of the newest one that it has scored. logged: last value of each key.
     """
 
     name: str
@@ -29,7 +29,8 @@ class SiteResults:
 class Results:
     """Results of a run. rounds: number of completed ones. model, report: paths, None without one.
 
-    metrics: of the final model, or the newest ones of a run that is not complete.
+    metrics: of the final model, or the newest ones of a run that is not complete. accepted: the entries of
+    `spec.accept`.
     """
 
     job: str
@@ -50,6 +51,7 @@ class Results:
     privacy: PrivacyStatus | None = None
     external: tuple[ExternalScore, ...] = ()
     missing_sites: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
 
 
 def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
@@ -69,11 +71,13 @@ def results(outcome: Outcome, folder: Path, report: Path | None) -> Results:
         metrics=outcome.result_metrics,
         metric_sites=outcome.result_metric_sites,
         sites=tuple(
-            SiteResults(site.name, site.contributed, site.examples, site.metrics, site.logged) for site in outcome.sites
+            SiteResults(site.name, site.contributed, site.examples, outcome.select_result_metrics(site), site.logged)
+            for site in outcome.sites
         ),
         warnings=status.warnings,
         best=status.best,
         privacy=status.privacy,
         external=status.external,
         missing_sites=tuple(site.name for site in outcome.missing_sites),
+        accepted=tuple(status.accepted),
     )

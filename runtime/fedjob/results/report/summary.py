@@ -236,6 +236,11 @@ class Outcome:
         """The sites behind each of `result_metrics`."""
         return {} if self.lacks_final_score else self.metric_sites
 
+    def select_result_metrics(self, site: SiteOutcome) -> Metrics:
+        """Return a site's part in `result_metrics`: none if the run is complete, and they score an earlier model."""
+        has_missed_evaluation = self.status.state == "Complete" and site.name in self.older_scores
+        return {} if self.lacks_final_score or (self.evaluation and has_missed_evaluation) else site.metrics
+
     @property
     def metric_sites(self) -> Mapping[str, tuple[str, ...]]:
         """The sites behind each of `metrics`."""
@@ -271,9 +276,8 @@ class Outcome:
 
     @property
     def may_score_own_weights(self) -> bool:
-        """Whether the job accepts scripts that do not load its model, or was stored with a warning about them."""
-        is_accepted = any(entry.startswith(MODEL_NOT_LOADED) for entry in self.status.accepted)
-        return is_accepted or self.has_warning(MODEL_NOT_LOADED)
+        """Whether the metrics may be of other weights than the job's."""
+        return coverage.may_score_own_weights(self.status)
 
     @property
     def scored_model(self) -> str:

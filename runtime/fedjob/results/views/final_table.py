@@ -79,13 +79,15 @@ def tables(outcome: Outcome, width: int) -> list[Table]:
 
 
 def notes(outcome: Outcome, width: int) -> Iterator[str]:
-    """Yield which model the metrics score, how the sites are weighted, and how much is left out."""
+    """Yield which model the metrics score, what is accepted, how the sites are weighted, and how much is left out."""
     if _hides_sites(outcome):
         yield outcome.attention
     if outcome.metric_names:
         older = f" {names_text(outcome.older_scores)} scored an older one." if outcome.older_scores else ""
         yield f"Metrics score {outcome.scored_model}.{older}"
         yield from outcome.partial_means
+    for entry, meaning in outcome.status.accepted.items():
+        yield f"Accepted as intended: {entry}. {meaning}"
     if outcome.weighting_note:
         yield outcome.weighting_note
     left = [
