@@ -54,6 +54,7 @@ def run(tmp_path):
         done = fedjob.run(tmp_path / "job.yaml", runs=tmp_path / "runs")
         assert "Traceback" not in (log := (done.folder / "logs" / "a.log").read_text("utf-8")), log
         assert log.count("ended well") == processes, log
+        return done
 
     return start
 
@@ -89,6 +90,51 @@ print("ended well")
 )
 def test_a_script_without_a_group_has_one_until_it_creates_its_own(run, device):
     run(NO_GROUP, device)
+
+
+# Each rank's rows alone have an AUC of 1, and all rows together one of 0.75.
+SCORES = """
+from fedjob.client.ranks import rank_scores
+
+rank_scores._FIRST_WAIT_SECONDS = 0.2
+labels, probabilities = [0, 1, 0, 1], [0.1, 0.2, 0.3, 0.4]
+own = slice(2 * rank, 2 * rank + 2)
+fedjob.init(model.state_dict())
+while fedjob.is_running():
+    number = fedjob.receive(into=model).current_round
+    if number == 0:  # on rank 0 alone, while the other waits elsewhere
+        if rank == 0:
+            fedjob.add_scores(labels, probabilities)
+            fedjob.send(result())
+        dist.barrier()
+        if rank == 1:
+            try:
+                fedjob.add_scores([1], [0.5])
+            except fedjob.FedJobError:
+                print("ended well")
+        continue
+    if number == 1:  # gathered rows, and a further call before the result
+        fedjob.add_scores(labels, probabilities)
+        fedjob.is_running()
+        dist.barrier()
+    else:  # a shard for each rank, of which one is late
+        time.sleep(0.5 * rank)
+        fedjob.add_scores(labels[own], probabilities[own])
+    fedjob.send(result())
+if rank == 0:
+    print("ended well")
+"""
+
+
+@pytest.mark.nightly
+def test_pooled_scores_have_the_rows_of_all_ranks(run):
+    done = run(SCORES, rounds=3)
+    assert [record["auc"] for record in read_metrics(done)] == [0.75] * 3
+    assert not json.loads((done.folder / "status.json").read_bytes())["warnings"]
+
+
+def read_metrics(done):
+    return [json.loads(line)["metrics"] for line in (done.folder / "history.jsonl").read_bytes().splitlines()]
 
 
 SLOW = """

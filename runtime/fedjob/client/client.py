@@ -98,7 +98,7 @@ class Client:
         model = gather_placeholders(model, "init(model)")
         self._module_watch = ModuleWatch(self.config, self.warn, self.report_defect)
         self._warnings = SiteWarnings(self.config, self._tell if self.ranks.rank == 0 else None)
-        self._session = Session(self.config, InitialOffer(model), TaskScores(self.ranks.rank, self.warn))
+        self._session = Session(self.config, InitialOffer(model), TaskScores(self.warn))
         if vendor := gpu_vendor():
             self._session.observe(GpuCheck(vendor, self.warn))
         self._session.observe(self._warnings)
@@ -182,6 +182,7 @@ class Client:
         if self.scores.ignored or self._require_task().key.kind not in (TRAIN.name, EVALUATE.name):
             return
         self.scores.add(labels, probabilities)
+        self._session.post_scores()
         if self.config.withhold_metrics:
             log.warning("scores stay at the site, as its metrics do (metrics: Withhold): %s", self.scores.metrics())
 

@@ -100,15 +100,19 @@ class Result:
 
     @property
     def is_final_evaluation(self) -> bool:
-        """Whether its task asks a site that has trained to score the job's final model."""
-        config = self.config
-        is_asked = config.workflow.get("options", {}).get("evaluate", False) and not config.evaluate_only
-        return bool(is_asked) and self.task.key.kind == EVALUATE.name
+        """Whether its task is the final evaluation."""
+        return is_final_evaluation(self.task.key, self.config)
 
     @property
     def is_of_last_round(self) -> bool:
         """Whether its task belongs to the job's last round of training."""
         return bool(self.task.key.round == self.config.workflow["rounds"] - 1)
+
+
+def is_final_evaluation(key: wire.Key, config: SiteConfig) -> bool:
+    """Return whether a task asks a site that has trained to score the job's final model."""
+    is_asked = config.workflow.get("options", {}).get("evaluate", False) and not config.evaluate_only
+    return bool(is_asked) and key.kind == EVALUATE.name
 
 
 class Source(Protocol):

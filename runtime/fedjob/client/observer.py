@@ -49,6 +49,10 @@ class Observer:
     def on_poll(self) -> None:
         """`is_running` is about to return True."""
 
+    def abandons_task(self, task: wire.Task) -> bool:  # noqa: ARG002
+        """Return whether the script will never answer a task, which then gets a result without metrics."""
+        return False
+
     def on_download(self, task: wire.Task, seconds: float, *, is_complete: bool) -> None:
         """The first download of a task has ended. It is incomplete if the round has closed in the meantime."""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import numpy as np
@@ -21,10 +21,10 @@ _SPARE_BYTES = 4096  # of a header, for what the holder of a model adds
 
 
 class TaskScores:
-    """The scores of the current task. rank: of this process. warn: see `Client.warn`."""
+    """The scores of the current task. warn: see `Client.warn`."""
 
-    def __init__(self, rank: int, warn: Callable[[str, str], None]) -> None:
-        self._rank, self._warn = rank, warn
+    def __init__(self, warn: Callable[[str, str], None]) -> None:
+        self._warn = warn
         self.packed = ""
         self.ignored = False  # a patched trainer calls the script's hooks also for its local model
 
@@ -35,10 +35,12 @@ class TaskScores:
             fix = "call it once, with all rows (concatenate the batches), before training changes the received model"
             raise LocalProtocolError(f"{_CALL}this task already has other scores; {fix}")
         self.packed = text
-        if self._rank:
-            self._warn(
-                SCORES_INCOMPLETE, f"{_CALL}only the rows of rank 0 count; gather all rows, and call it on rank 0 alone"
-            )
+
+    def pool_with(self, others: Sequence[str]) -> str:
+        """Return these scores with those of other ranks. Equal ones count once, as the ranks have gathered their rows."""
+        distinct = {self.packed, *others}
+        found = [counts for text in distinct if (counts := unpacked(text)) is not None]
+        return packed(np.sum(found, axis=0)) if found else ""
 
     def metrics(self) -> dict[str, float]:
         """Return the metrics of this site's rows alone."""

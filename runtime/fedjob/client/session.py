@@ -119,6 +119,9 @@ class Session:
     def next_task(self, timeout: float | None) -> wire.Task | None:
         """Return the current task or wait for the next one; None once the job is complete."""
         self.offer.close()
+        if (current := self.task) is not None and any(observer.abandons_task(current) for observer in self.observers):
+            self.scores.packed = ""
+            self.send(FLModel(metrics={}), whole_bytes=0, added=None)
         ask = partial(self.rank.next_task, self.task)
         task = self.group.share_task(ask, timeout) if self.group is not None else ask(timeout)
         self.is_task_due = task is not None and asks_for_dtypes(task)
@@ -134,6 +137,7 @@ class Session:
         elif self._current is None or self._current.task.key != task.key:
             self._forget_task()
             self._current = _CurrentTask(task)
+        self.post_scores()
         return task
 
     def _forget_task(self) -> None:
@@ -289,9 +293,10 @@ class Session:
         if zero.is_loaded() and isinstance(model, FLModel):
             model = replace(model, params=gather_placeholders(model.params, "send()"))
         task = self.require_task()
+        scores = self._collect_scores()
         if isinstance(model, FLModel) and any(observer.omits_metrics(task) for observer in self.observers):
             model = replace(model, metrics={})
-            self.scores.packed = ""
+            scores = ""
         result = Result(
             task=task,
             model=model,
@@ -299,9 +304,19 @@ class Session:
             config=self._config,
             whole_bytes=whole_bytes,
             added=added,
-            scores=self.scores.packed,
+            scores=scores,
         )
         return self._share_receipt(partial(self._send, result))
+
+    def post_scores(self) -> None:
+        """Let rank 0 have the scores that this rank has added to the current task."""
+        if self.scores.packed and self.group is not None and self.group.scores is not None:
+            self.group.scores.post(self.scores.packed)
+
+    def _collect_scores(self) -> str:
+        if self.group is None or self.group.scores is None:
+            return self.scores.packed
+        return self.scores.pool_with(self.group.scores.collect(has_scores=bool(self.scores.packed)))
 
     def _send(self, result: Result) -> Receipt:
         task = result.task

@@ -13,7 +13,7 @@ from ..api.defects import Defect
 from ..base.files import atomic_write
 from ..base.text.formatting import plural, round_text
 from ..workflows import stagnation
-from ..workflows.algorithm import State, StatePerSite, typical_model
+from ..workflows.algorithm import State, StatePerSite
 from ..workflows.decentralized import holding
 from . import held_models
 from .job_run import JobRun
@@ -40,8 +40,7 @@ def _is_unchanged(before: State, after: State) -> bool:
     if before.model is not None and after.model is not None:
         return not stagnation.has_changed(before.model, after.model)
     if isinstance(after, StatePerSite):
-        initial = typical_model(before)  # as no round has changed any model so far
-        return not any(stagnation.has_changed(initial, model) for model in after.site_models.values())
+        return not any(stagnation.has_changed(after.initial, model) for model in after.site_models.values())
     digests = _list_digests(after)
     return bool(digests) and digests == _list_digests(before)
 

@@ -38,7 +38,7 @@ def finish(task, tensors=MODEL, **fields):
 
 
 def read(task, model=MODEL):
-    return reading.read(task, "train", model, TaskScores(0, print).add)
+    return reading.read(task, "train", model, TaskScores(print).add)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -59,7 +59,7 @@ def test_json_of_other_languages_gives_the_same_result(text, encoding):
 
 def test_a_trainer_that_only_trains_leaves_the_final_model_without_a_score(folder):
     task = finish(prepare(folder), MODEL)
-    found = reading.read(task, "evaluate", MODEL, TaskScores(0, print).add)
+    found = reading.read(task, "evaluate", MODEL, TaskScores(print).add)
     assert found.metrics == {}
     assert found.params is None
 

@@ -108,4 +108,16 @@ def test_a_model_that_comes_from_another_site():
     ],
 )
 def test_a_task_that_keeps_coming_back(work, wait):
-    assert warnings_of(work, wait=wait) == ["TaskNotAnswered"]
+    assert warnings_of(work, FedAvg(rounds=2), wait=wait) == ["TaskNotAnswered"]
+
+
+@pytest.mark.parametrize("wait", [fedjob.is_running, fedjob.receive, lambda: fedjob.is_running() and fedjob.receive()])
+def test_a_loop_that_only_trains_completes_without_a_final_score(wait):
+    def main():
+        while wait():
+            if fedjob.is_train():
+                fedjob.send(fedjob.FLModel(params={"w": fedjob.receive().params["w"] + 1}, metrics={"loss": 1}))
+
+    result = testing.run(FedAvg(rounds=1, options={"evaluate": True}), {"w": np.zeros(1)}, {"a": testing.Script(main)})
+    assert [(record.contributors, record.metrics) for record in result.history] == [(("a",), {"loss": 1}), (("a",), {})]
+    assert not result.warnings

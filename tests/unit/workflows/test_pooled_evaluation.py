@@ -243,12 +243,11 @@ def test_scores_that_do_not_fit_leave_the_update_alone():
     assert "ScoresIncomplete: metrics, meta and scores exceed" in warned(result)
 
 
-def added(*calls, rank=0):
-    warnings = []
-    scores = TaskScores(rank, lambda reason, _: warnings.append(reason))
+def added(*calls, ranks=()):
+    scores = TaskScores(pytest.fail)
     for call in calls:
         scores.add(*call)
-    return scores.packed, warnings
+    return scores.pool_with([added(call) for call in ranks])
 
 
 CLEAN = [0, 1], [0.25, 0.75]
@@ -283,8 +282,13 @@ def test_unusable_rows_are_an_error(labels, probabilities, message):
         added((labels, probabilities))
 
 
-def test_scores_of_batches_epochs_or_other_ranks_do_not_pass_unnoticed():
+def test_scores_of_batches_or_epochs_do_not_pass_unnoticed():
     assert added(CLEAN, CLEAN) == added(CLEAN)
-    assert added(CLEAN, rank=1)[1] == ["ScoresIncomplete"]
     with pytest.raises(LocalProtocolError, match="call it once"):
         added(CLEAN, ([1], [0.9]))
+
+
+def test_the_rows_of_all_ranks_count_once():
+    assert added(([0], [0.25]), ranks=[([1], [0.75])]) == added(CLEAN)
+    assert added(CLEAN, ranks=[CLEAN, CLEAN]) == added(CLEAN)
+    assert added(ranks=[CLEAN]) == added(CLEAN)

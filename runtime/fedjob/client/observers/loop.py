@@ -18,7 +18,7 @@ from ...model.receipt import Receipt
 from ...model.task_kinds import EVALUATE, TRAIN
 from ...telemetry.warnings import MODEL_NOT_LOADED
 from ...transport.wire import wire_pb2 as wire
-from ..messages import Result, model_digest
+from ..messages import Result, is_final_evaluation, model_digest
 from ..observer import Observer, ReportDefect, Warn
 from ..outbound.withheld import NOT_ANSWERED
 
@@ -52,11 +52,15 @@ class _Task:
     polls: int = 0
     receives: int = 0
     passes: int = 0
+    is_abandoned: bool = False
     copies: Sequence[str] = ()
 
 
 class LoopCheck(Observer):
-    """Reports the defect `ModelNotLoaded`, and gives the warning `TaskNotAnswered`."""
+    """Reports the defect `ModelNotLoaded`, and gives the warning `TaskNotAnswered`.
+
+    A loop that only trains is correct, so the final evaluation is answered for it.
+    """
 
     def __init__(self, config: SiteConfig, warn: Warn, report: ReportDefect) -> None:
         self._config = config
@@ -80,7 +84,7 @@ class LoopCheck(Observer):
         task.is_polled = True
         task.polls += 1
         if task.polls > _MOST_CALLS and not task.receives:
-            self._warn("TaskNotAnswered", NOT_ANSWERED)
+            self._note_unanswered()
 
     @override
     def on_hand_over(self, model: FLModel, *, is_in_place: bool, may_wait: bool) -> None:
@@ -106,7 +110,23 @@ class LoopCheck(Observer):
         task.passes += task.is_polled
         task.is_polled = False
         if task.passes > _MOST_PASSES or (task.receives > _MOST_CALLS and not self._has_polled):
+            self._note_unanswered()
+
+    def _note_unanswered(self) -> None:
+        key = self._task.key
+        if key is not None and is_final_evaluation(key, self._config):
+            self._task.is_abandoned = True
+        else:
             self._warn("TaskNotAnswered", NOT_ANSWERED)
+
+    @override
+    def abandons_task(self, task: wire.Task) -> bool:
+        """Return whether the loop keeps passing over the final evaluation."""
+        if self._task.is_abandoned:
+            log.info(
+                "%s: sending no metrics, as the loop passes over this task", round_text(task.key.round, task.key.kind)
+            )
+        return self._task.is_abandoned
 
     @override
     def on_receive_into_copies(self, names: Sequence[str], model: FLModel) -> None:

@@ -31,6 +31,7 @@ from ...transport.wire.wire_pb2 import Task
 from ..messages import Memory
 from ..outbound import kept_state
 from .default_group import DefaultGroup
+from .rank_scores import RankScores
 
 _TIMEOUT = timedelta(days=365)  # a rank that dies closes its connections, which ends the wait of the others
 _LATE_SECONDS = 300.0  # that rank 0 waits for the others before it warns
@@ -51,6 +52,7 @@ class RankGroup:
         self._pid = os.getpid()
         self._store: Any = None  # this and the groups are made for the first task
         self._gloo: Any = None
+        self.scores: RankScores | None = None
         self._default = DefaultGroup()
         self._turn = 0  # calls of `share_task`
         self._receipt_due = False  # other ranks may wait for this turn's
@@ -59,15 +61,17 @@ class RankGroup:
         """Destroy the groups that were created here: one that outlives the interpreter may abort the process."""
         if self._pid == os.getpid():
             with contextlib.suppress(RuntimeError):  # the store has ended first
-                self._post(_NOT_SENT)
+                self._end_turn()
             self._default.close()
             self._gloo = None
 
     def share_task(self, ask: Callable[[float | None], Task | None], timeout: float | None) -> Task | None:
         """Call `ask` on rank 0; return its result, or raise its error, on every rank."""
-        self._post(_NOT_SENT)
+        self._end_turn()
         self._meet("task")
         self._turn += 1
+        assert self.scores is not None
+        self.scores.begin_turn()
         if self._ranks.rank == 0:
             self._store.delete_key(f"receipt/{self._turn - 1}")
             self._receipt_due = True
@@ -137,6 +141,7 @@ class RankGroup:
         if self._ranks.rank != 0:
             receipt = answer()
             with contextlib.suppress(RuntimeError):  # the store has ended with rank 0; the next call raises
+                self._end_turn()
                 self._store.wait([key := f"receipt/{self._turn}"], _TIMEOUT)
                 receipt = Receipt(**json.loads(self._store.get(key)))
             return receipt
@@ -146,6 +151,12 @@ class RankGroup:
         finally:
             self._post(receipt)
         return receipt
+
+    def _end_turn(self) -> None:
+        """Release the ranks that wait for this one's receipt or scores."""
+        self._post(_NOT_SENT)
+        if self.scores is not None:
+            self.scores.post()
 
     def _post(self, receipt: Receipt) -> None:
         if self._receipt_due:
@@ -186,6 +197,7 @@ class RankGroup:
             store, _, _ = next(dist.rendezvous("env://", rank, size, timeout=_TIMEOUT))  # type: ignore[attr-defined]
         restarts = os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")  # torchrun's store outlives its processes
         self._store = PrefixStore(f"fedjob/{restarts}/{next(_groups)}", store)
+        self.scores = RankScores(self._ranks, self._store)
         self._gloo = dist.ProcessGroupGloo(PrefixStore("gloo", self._store), rank, size, _TIMEOUT)
         self._default.provide(PrefixStore("default", self._store), self._ranks)
 
