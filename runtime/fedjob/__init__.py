@@ -257,7 +257,7 @@ def read_table(
         table = fedjob.read_table("patients.xlsx", schema="schema.json")
     """
     from .client import site_config
-    from .client.inputs import data_frames
+    from .client.inputs.current import find_usage
     from .tabular import table_files
 
     layout = {"sheet": sheet, "header_line": header_line, "skip_lines": skip_lines, "all_rows": all_rows}
@@ -269,8 +269,8 @@ def read_table(
     except ValueError as e:
         site = f"site {job.site}: " if (job := site_config()) else ""
         raise ValueError(f"{site}{e}") from None
-    if (job := site_config()) and job.traits.starts_from_model:
-        data_frames.watch(table)
+    if (usage := find_usage()) is not None:
+        usage.read.update(table.columns)
     return table
 
 

@@ -10,8 +10,11 @@ from harness.policies import checking
 SCRIPT = """
 import numpy as np
 import fedjob
+import pandas as pd
 
-features = fedjob.read_table(f"{fedjob.get_site_name()}.csv").to_numpy()
+table = pd.read_csv(f"{fedjob.get_site_name()}.csv")
+print(len(list(table.columns)))
+features = table.to_numpy()
 fedjob.init({"w": np.zeros(2)})
 while (model := fedjob.receive()) is not None:
     fedjob.send(fedjob.FLModel(params={"w": model.params["w"] + features[0]}, metrics={"loss": 1}))

@@ -29,6 +29,7 @@ from pydantic_core import ErrorDetails
 
 from .. import __version__
 from ..base.environment import COMMAND_PID_VARIABLE, MALLOC_BYTES, UNIX_SCHEME
+from ..base.environment import CONFIG_VARIABLE as CONFIG_VARIABLE
 from ..base.environment import MALLOC_ENVIRONMENT as MALLOC_ENVIRONMENT
 from ..base.environment import OWN_PREFIX as OWN_PREFIX
 from ..base.environment import RECORD_FILE_VARIABLE as RECORD_FILE_VARIABLE
@@ -41,7 +42,6 @@ from .v1alpha1.traits import Traits
 from .v1alpha1.workflows import traits_of
 
 T = TypeVar("T", bound=BaseModel)
-CONFIG_VARIABLE = "FEDJOB_CONFIG"
 DATA_VARIABLE = "FEDJOB_DATA"
 BASE_VARIABLE = "FEDJOB_BASE_MODEL"  # the folder of spec.model.base
 DATA_SITES_VARIABLE = "FEDJOB_DATA_SITES"  # the sites of a local run that share this site's data

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 
 OWN_PREFIX = "FEDJOB_"
+CONFIG_VARIABLE = "FEDJOB_CONFIG"
 CPUS_VARIABLE = "FEDJOB_CPUS"  # a container's limit or allocation, which its cgroups do not show under every engine
 RECORD_FILE_VARIABLE = "FEDJOB_RECORD_FILE"  # from which the operator takes the record, after the process
 COMMAND_PID_VARIABLE = "FEDJOB_COMMAND_PID"  # the process of a container's command, if that is not PID 1

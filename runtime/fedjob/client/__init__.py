@@ -26,6 +26,7 @@ from ..errors import OUT_OF_STEP, FedJobError, LocalProtocolError
 from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
 from .client import Client, checked, error_text
+from .inputs import recording
 from .process import first_error, signals
 from .weights.initial_offer import check_offer
 
@@ -66,6 +67,7 @@ _TIMED_OUT = re.compile("timed? ?out", re.IGNORECASE)
 _client: Client | None = None  # that `init` has made
 _simulated: ContextVar[Client | None] = ContextVar("simulated", default=None)  # of a script in `fedjob.testing`
 first_error.record_exceptions()  # a rank may fail before `init`, as it loads its model
+recording.start_at_site()
 
 
 def init(model: Weights | None = None, *, rank: int | str | None = None, config_file: str | None = None) -> Client:

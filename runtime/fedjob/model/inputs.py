@@ -20,6 +20,7 @@ MOST_TABLES: Final = 8
 MOST_UNUSED: Final = 2
 """Columns that a script may slice off the ends of an array, such as an ID and a label."""
 
+_MOST_SOURCES = 32  # the first columns of an array, which tell whether two sites name their columns alike
 _MOST_NAME_BYTES = 4096  # of all tables; wider ones are stated by their digests alone
 _DIGEST = re.compile(r"[0-9a-f]{16}")
 
@@ -28,16 +29,31 @@ _DIGEST = re.compile(r"[0-9a-f]{16}")
 class Columns:
     """The columns of an array that a script has made of a table.
 
-    digests: one for each run of adjacent columns that could be the model's input. names: empty if they are withheld.
+    digests: one for each run of adjacent columns that could be the model's input. unordered: the digest of all names,
+    whatever their order. sources: for its first columns, the digest of the file's column that each comes from, or "".
+    names: empty if they are withheld.
     """
 
     count: int
     digests: tuple[str, ...]
+    unordered: str
+    sources: tuple[str, ...]
     names: tuple[str, ...] = ()
 
     def may_equal(self, other: Columns) -> bool:
         """Return whether both arrays can give the model the same input."""
         return not set(self.digests).isdisjoint(other.digests)
+
+    def is_named_like(self, other: Columns) -> bool:
+        """Return whether two sites use the same names, so that a difference is not merely one of language."""
+        pairs = [pair for pair in zip(self.sources, other.sources, strict=False) if all(pair)]
+        agreeing = sum(ours == theirs for ours, theirs in pairs)
+        return self.unordered == other.unordered or 2 * agreeing > len(pairs) or self._has_moved_column(other)
+
+    def _has_moved_column(self, other: Columns) -> bool:
+        """Return whether both have a column, farther apart than unused columns can explain."""
+        shared = [each for each in self.sources if each and self.sources.count(each) == other.sources.count(each) == 1]
+        return any(abs(self.sources.index(each) - other.sources.index(each)) >= len(self.digests) for each in shared)
 
 
 @dataclass(frozen=True)
@@ -60,11 +76,17 @@ class Inputs:
         return replace(self, tables=tuple(replace(table, names=()) for table in self.tables))
 
 
-def describe_columns(names: Sequence[str], used: int) -> Columns:
-    """Return the description of an array of which a model reads `used` adjacent columns."""
-    plain = [name.strip().casefold() for name in names]
+def describe_columns(names: Sequence[str], used: int, sources: Sequence[str]) -> Columns:
+    """Return the description of an array of which a model reads `used` adjacent columns. sources: see `Columns`."""
+    plain = list(map(_normalize, names))
     digests = tuple(digest_texts(plain[start : start + used]) for start in range(len(names) - used + 1))
-    return Columns(len(names), digests, tuple(one_line(name, NAME.value) for name in names))
+    origins = tuple(source and digest_texts([_normalize(source)]) for source in sources[:_MOST_SOURCES])
+    shown = tuple(one_line(name, NAME.value) for name in names)
+    return Columns(len(names), digests, digest_texts(sorted(plain)), origins, shown)
+
+
+def _normalize(name: str) -> str:
+    return "".join(name.casefold().replace("_", " ").split())
 
 
 def digest_texts(texts: Sequence[str]) -> str:
@@ -84,7 +106,8 @@ def _read_columns(data: Mapping[str, Any]) -> Columns:
     names = tuple(one_line(name, NAME.value) for name in data["names"])
     if type(data["count"]) is not int or len(names) not in (0, data["count"]):
         raise ValueError("inputs: expected a number of columns, and as many names or none")
-    return Columns(data["count"], digests, names)
+    sources = tuple(each and _read_digest(each) for each in data["sources"][:_MOST_SOURCES])
+    return Columns(data["count"], digests, _read_digest(data["unordered"]), sources, names)
 
 
 def _read_digest(text: str) -> str:
@@ -100,7 +123,7 @@ def explain_difference(site: str, own: Inputs, other_site: str, other: Inputs) -
     for ours in _list_unmatched(own, other):
         for theirs in _list_unmatched(other, own):
             # Arrays of different widths cannot both be the input of the same weights, so the script selects from them.
-            if ours.count == theirs.count:
+            if ours.count == theirs.count and ours.is_named_like(theirs):
                 return _explain_columns(site, ours, other_site, theirs)
     return ""
 

@@ -6,7 +6,7 @@ import pytest
 
 import fedjob
 from fedjob import FLModel, testing
-from fedjob.api import Acceptance, Cyclic, Exchange, FedAvg, Privacy, Swarm
+from fedjob.api import Acceptance, Custom, Cyclic, Exchange, FedAvg, Privacy, Swarm
 from fedjob.model.header import Header, read_header
 from fedjob.model.inputs import Inputs
 from fedjob.server.rounds.site_inputs import SiteInputs
@@ -15,18 +15,28 @@ from harness.noised import privacy
 FEATURES = ["age", "bmi", "egfr"]
 ROWS = pd.DataFrame({"age": [1, 2, 3], "bmi": [4, 6, 5], "egfr": [9, 7, 8], "died": [0, 1, 0]})
 SWAPPED = ROWS[["egfr", "bmi", "age", "died"]]
+WORKFLOW = """from fedjob.workflows.aggregation import mean
+from fedjob.workflows.fedavg import State, start
+from fedjob.workflows.peers import Train
+
+def server(peers, state, workflow, options):
+    for t in range(state.round, workflow.rounds):
+        updates = peers.ask_all(peers.clients, Train(round=t, params=state.model)).all()
+        state = State(t + 1, mean(updates, "params"))
+        yield state
+"""
 
 
 @pytest.fixture
 def run(tmp_path):
     """Run a job in which the sites a and b have one table, and c has another. prepare: returns the features."""
 
-    def run_job(prepare, odd, usual=ROWS, workflow=FedAvg(rounds=2), personal=False, **options):
+    def run_job(prepare, odd, usual=ROWS, workflow=FedAvg(rounds=2), personal=False, read=fedjob.read_table, **options):
         for site, table in zip("abc", (usual, usual, odd), strict=True):
             table.to_csv(tmp_path / f"{site}.csv", index=False)
 
         def script():
-            width = prepare(fedjob.read_table(tmp_path / f"{fedjob.get_site_name()}.csv")).shape[1]
+            width = prepare(read(tmp_path / f"{fedjob.get_site_name()}.csv")).shape[1]
             own = {"encoder": np.zeros((width, 3))} if personal else {}
             fedjob.init({"w": np.zeros(width)} | own)
             while received := fedjob.receive():
@@ -55,6 +65,8 @@ BY_POSITION = {
     "sliced": lambda table: table.to_numpy()[:, :-1],
     "intercept": lambda table: np.column_stack([np.ones(3), table.drop(columns="died").dropna()]),
     "product": multiplied,
+    "rows": lambda table: np.stack([table.iloc[row, :-1].values for row in range(3)]),
+    "sliced rows": lambda table: np.array([row.tolist()[:-1] for _, row in table.iterrows()]),
 }
 
 
@@ -63,6 +75,35 @@ def test_columns_in_another_order_fail_the_job(run, name):
     assert not run(BY_POSITION[name], ROWS).warnings
     with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*(egfr, age .* age, egfr|age, egfr .* egfr, age)"):
         run(BY_POSITION[name], SWAPPED)
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        pd.read_csv,
+        lambda path: pd.read_csv(path, usecols=[*FEATURES, "died"]),
+        lambda path: pd.DataFrame(np.genfromtxt(path, delimiter=",", names=True)),
+    ],
+    ids=["read_csv", "usecols", "made in code"],
+)
+def test_a_table_from_any_source_is_compared(run, read):
+    assert not run(without_label, ROWS, read=read).warnings
+    with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+        run(without_label, SWAPPED, read=read)
+
+
+@pytest.mark.parametrize("masks", [None, "Masks"])
+def test_a_header_in_another_language_fails_only_if_a_column_has_moved(run, masks):
+    names = {"age": "Alter", "egfr": "Filtrationsrate"}
+    options = {"privacy": Privacy(secure_aggregation=masks)} if masks else {}
+    assert not run(without_label, ROWS.rename(columns=names), **options).warnings
+    with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+        run(without_label, ROWS[["bmi", "age", "egfr", "died"]].rename(columns=names), **options)
+
+
+def test_the_first_record_of_a_file_without_a_header_names_no_columns(run):
+    usual, odd = (ROWS.set_axis(first, axis=1) for first in (["1", "2", "3", "0"], ["2", "1", "3", "0"]))
+    assert not run(BY_POSITION["sliced"], odd, usual, read=pd.read_csv).warnings
 
 
 def test_another_column_fails_the_job(run):
@@ -104,7 +145,29 @@ def explored(table):
     return np.zeros((3, 3))
 
 
+def indexed(table):
+    return table.to_numpy()[:, table.columns.get_indexer(FEATURES)]
+
+
+def indexed_by_constants(table):
+    header = list(table)
+    return table.values[:, [header.index("age"), header.index("bmi"), header.index("egfr")]]
+
+
+def ranked(table):
+    features = table[FEATURES].to_numpy()
+    order = [name for name in table.columns if name in FEATURES]
+    table[order].to_numpy(), table[order].corr().to_numpy(), table[order].mean().to_numpy()
+    return features
+
+
 BY_NAME = {
+    "indexed": indexed,
+    "indexed by constants": indexed_by_constants,
+    "sorted": lambda table: table.to_numpy()[:, np.argsort(table.columns)][:, [0, 1, 3]],
+    "rows": lambda table: np.stack([table.iloc[row][FEATURES].to_numpy() for row in range(3)]),
+    "indexed rows": lambda table: np.stack([table.iloc[0].values[table.columns.get_indexer(FEATURES)]]),
+    "ranked": ranked,
     "list": lambda table: table[FEATURES].to_numpy(),
     "checked first": checked_first,
     "checked last": checked_last,
@@ -141,6 +204,22 @@ def test_one_round_of_any_workflow_is_enough(run, kind):
         run(without_label, SWAPPED, workflow=kind(rounds=1))
 
 
+@pytest.mark.integration
+def test_a_restarted_server_remembers_the_sites_that_have_answered(run):
+    workflow = Cyclic(rounds=1)
+    for call in range(run(without_label, ROWS, workflow=workflow).calls):
+        with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+            run(without_label, SWAPPED, workflow=workflow, faults=testing.Faults(kill_before=frozenset({call})))
+
+
+def test_a_custom_workflow_is_checked(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "flow.py").write_text(WORKFLOW)
+    assert not run(without_label, ROWS, workflow=Custom(file="flow.py", rounds=1)).warnings
+    with pytest.raises(fedjob.JobFailed, match="InputsDiffer"):
+        run(without_label, SWAPPED, workflow=Custom(file="flow.py", rounds=1))
+
+
 @pytest.mark.security
 @pytest.mark.parametrize(
     "options",
@@ -171,7 +250,7 @@ def test_invalid_inputs_make_a_header_malformed(inputs):
 
 
 def test_a_vocabulary_is_compared_only_where_it_is_known():
-    sites = SiteInputs(accept=())
+    sites = SiteInputs(accept=(), stored={}, save=lambda _: None)
     assert sites.compare("a", Inputs(vocabulary="0" * 16)) is None
     assert sites.compare("b", Inputs()) is None
     assert "tokenizers of c and a" in sites.compare("c", Inputs(vocabulary="1" * 16)).message

@@ -6,64 +6,68 @@ that the script takes its features by name instead.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Set
+from collections.abc import Callable, Collection, Set
 
 from ...model.inputs import MOST_TABLES, MOST_UNUSED, Columns, describe_columns
+from .usage import MOST_RECORDS, SORTS, Names, Usage
 
-Names = tuple[str, ...]
 Shape = tuple[int, ...]
 
-_MOST_ARRAYS = 64  # a script that makes more, as in a search over features, has no fixed input
+_INDICATOR = "<one-hot>"
 
 
-class ColumnUse:
-    """The columns of the arrays that a script has made, in the order of their first conversion."""
+def find_tables(
+    usage: Usage, exchanged: Collection[Shape], personal: Collection[Shape], has_selection: Callable[[Names], bool]
+) -> tuple[Columns, ...]:
+    """Return the arrays that are the input of the exchanged tensors.
 
-    def __init__(self) -> None:
-        self.read: set[str] = set()  # the columns that `read_table` has returned
-        self._picked: dict[Names, set[str]] = {}  # the columns of each array that the script has since taken by name
+    personal: the tensors that stay at the site. has_selection: whether the script has another list of these columns.
+    """
+    made = list(usage.arrays)
+    if len(made) > MOST_RECORDS:
+        return ()
+    lengths = {length for shape in exchanged for length in shape if length > 1}
+    own_lengths = {length for shape in personal if len(shape) > 1 for length in shape}
+    arrays = [names for names in made if len(usage.arrays[names]) < 2 and not _is_superseded(names, made, lengths)]
+    arrays = [names for names in arrays if len(names) not in own_lengths]  # a personal layer may read these
+    are_joined = _fits(sum(map(len, arrays)), lengths)  # as numbers and one-hot columns often are
 
-    def is_known(self, names: Names) -> bool:
-        """Return whether a further array of these columns would add nothing."""
-        return names in self._picked or len(self._picked) > _MOST_ARRAYS
+    inputs = []
+    for names in arrays:
+        used = len(names) if are_joined else _count_used(len(names), lengths)
+        if used and not _may_be_indexed(usage, names, has_selection):
+            sources = [_find_source(usage, name) for name in names]
+            inputs.append(describe_columns(names, used, sources))
+    return tuple(inputs[:MOST_TABLES])
 
-    def note_array(self, names: Names) -> None:
-        """Record that a table has become an array, whose columns have only positions."""
-        self._picked[names] = set()
 
-    def note_column(self, name: str) -> None:
-        """Record that the script has taken a single column by its name."""
-        for names, picked in self._picked.items():
-            if name in names:
-                picked.add(name)
+def _is_superseded(names: Names, arrays: list[Names], lengths: Set[int]) -> bool:
+    """Return whether the script also selects from these columns, so that the array may serve another purpose."""
+    position = arrays.index(names)
+    earlier, later = arrays[:position], arrays[position + 1 :]
+    selections = [other for other in earlier if _fits(len(other), lengths)] + later
+    narrower = any(set(other) < set(names) for other in selections)
+    reordered = any(set(other) == set(names) for other in earlier + later)
+    return narrower or reordered
 
-    def find_inputs(self, exchanged: Collection[Shape], personal: Collection[Shape]) -> tuple[Columns, ...]:
-        """Return the arrays that are the input of the exchanged tensors. personal: tensors that stay at the site."""
-        if len(self._picked) > _MOST_ARRAYS:
-            return ()
-        lengths = {length for shape in exchanged for length in shape if length > 1}
-        own_lengths = {length for shape in personal if len(shape) > 1 for length in shape}
-        arrays = [names for names in self._picked if not self._is_superseded(names, lengths)]
-        arrays = [names for names in arrays if len(names) not in own_lengths]  # a personal layer may read these
-        are_joined = _fits(sum(map(len, arrays)), lengths)  # as numbers and one-hot columns often are
 
-        inputs = []
-        for names in arrays:
-            used = len(names) if are_joined else _count_used(len(names), lengths)
-            if used:
-                inputs.append(describe_columns(names, used))
-        return tuple(inputs[:MOST_TABLES])
+def _may_be_indexed(usage: Usage, names: Names, has_selection: Callable[[Names], bool]) -> bool:
+    """Return whether the script has read an array's header, and has names of its own to look up in it."""
+    texts = usage.headers.get(names)
+    if texts is None:
+        return False
+    return SORTS in texts or len(texts.intersection(names)) > 1 or has_selection(names)
 
-    def _is_superseded(self, names: Names, lengths: Set[int]) -> bool:
-        """Return whether the script also selects from these columns, so that the array may serve another purpose."""
-        if len(self._picked[names]) > 1:
-            return True
-        arrays = list(self._picked)
-        position = arrays.index(names)
-        selections = [other for other in arrays[:position] if _fits(len(other), lengths)] + arrays[position + 1 :]
-        narrower = any(set(other) < set(names) for other in selections)
-        reordered = any(set(other) == set(names) for other in arrays[position + 1 :])
-        return narrower or reordered
+
+def _find_source(usage: Usage, name: str) -> str:
+    """Return the column of a file that a column is, or has its prefix from. Other names may quote the data."""
+    if name in usage.read:
+        return name
+    prefix = name
+    while prefix := prefix.rpartition("_")[0]:
+        if prefix in usage.read:
+            return prefix
+    return _INDICATOR if name in usage.indicators else ""
 
 
 def _fits(width: int, lengths: Set[int]) -> bool:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import logging
 import sys
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ...api.limits import ANSWER_TEXT
 from ...base.heap import find_instances
-from ...model.inputs import Columns, Inputs, digest_texts
+from ...model.inputs import Columns, Inputs
 from ...telemetry import logs
 from ..weights import frozen, leaves
-from .data_frames import find_use
+from . import vocabulary
+from .columns import Shape, find_tables
+from .current import find_usage
+from .usage import Names, Usage
 
 if TYPE_CHECKING:
     from ..messages import Result
@@ -35,33 +38,68 @@ class InputFinder:
 
     def __init__(self, module_watch: ModuleWatch) -> None:
         self._module_watch = module_watch
-        self._vocabulary: str | None = None  # until the first result
+        self._vocabulary: str | None = None  # until the first result for a model
+        self._has_selection = functools.cache(_has_selection)
         self._logged: set[Columns] = set()
 
     def find(self, result: Result) -> Inputs:
         """Return the inputs of the model that a result belongs to, if the sites share its weights."""
-        traits = result.config.traits
-        if not traits.has_global_model or traits.trains_freely:
+        if result.received_layout is None or not _shares_weights(result):
             return Inputs()
-        if self._vocabulary is None:
-            self._vocabulary = _digest_vocabulary(self._module_watch)
-        return Inputs(self._find_tables(result), self._vocabulary)
-
-    def _find_tables(self, result: Result) -> tuple[Columns, ...]:
-        use = find_use()
-        if use is None or result.received_layout is None:
-            return ()
+        usage = find_usage() or Usage()
         exchanged = {spec.shape for spec in result.received_layout.specs}
-        module = self._module_watch.module
-        own = [result.model.params, result.model.keep, frozen.tensors(module) if module is not None else None]
-        shapes = {tuple(each.shape) for each in leaves.leaves(own).values() if hasattr(each, "shape")}
-        tables = use.find_inputs(exchanged, personal=shapes - exchanged)
+        if self._vocabulary is None:
+            self._vocabulary = self._find_vocabulary(result, usage, exchanged)
+        return Inputs(self._find_tables(result, usage, exchanged), self._vocabulary)
 
+    def _find_tables(self, result: Result, usage: Usage, exchanged: set[Shape]) -> tuple[Columns, ...]:
+        if not usage.arrays:
+            return ()
+        personal = self._list_shapes(result) - exchanged
+        tables = find_tables(usage, exchanged, personal, self._has_selection)
         for table in tables:
             if table not in self._logged:
                 self._logged.add(table)
                 _log_columns(table)
         return tables
+
+    def _find_vocabulary(self, result: Result, usage: Usage, exchanged: set[Shape]) -> str:
+        watch = self._module_watch
+        named = getattr(watch.tokenizer, "tokenizer", watch.tokenizer)  # a processor has one
+        if named is None and not usage.encoders:
+            return ""
+
+        if watch.module is not None:
+            rows, personal_rows = _count_embedded(watch)
+        else:
+            rows = _count_rows(exchanged)
+            personal_rows = _count_rows(self._list_shapes(result) - exchanged)
+            if _is_adapter(result):
+                rows = sys.maxsize  # the embedding is part of the frozen base model
+        if named is not None:
+            return vocabulary.digest_named(named, personal_rows)
+        return vocabulary.digest_recorded(list(usage.encoders.values()), exchanged, rows, personal_rows)
+
+    def _list_shapes(self, result: Result) -> set[Shape]:
+        """Return the shapes of the script's tensors, whether they are exchanged or not."""
+        module = self._module_watch.module
+        own = [result.model.params, result.model.keep, frozen.tensors(module) if module is not None else None]
+        return {tuple(each.shape) for each in leaves.leaves(own).values() if hasattr(each, "shape")}
+
+
+def _shares_weights(result: Result) -> bool:
+    """Return whether all sites use the weights of a result's task for the same inputs."""
+    traits = result.config.traits
+    if traits.runs_user_code:  # it may keep a model for each site, or give each a part of one
+        return result.is_of_training and not result.task.key.HasField("sender") and result.model.params is not None
+    return traits.has_global_model and not traits.exchanges_activations
+
+
+def _has_selection(names: Names) -> bool:
+    """Return whether the process has a list of some of these columns, or of all in another order."""
+    known = set(names)
+    lists = (each[:] for each in find_instances(list) if type(each) is list and 1 < len(each) <= len(names))
+    return any(all(type(name) is str and name in known for name in each) and tuple(each) != names for each in lists)
 
 
 def _log_columns(table: Columns) -> None:
@@ -71,46 +109,20 @@ def _log_columns(table: Columns) -> None:
     log.info("columns of the model's input: %s", ", ".join(table.names))
 
 
-def _digest_vocabulary(watch: ModuleWatch) -> str:
-    """Return the digest of the vocabulary of a model of transformers; "" if it is unknown, or the site's own."""
-    if "transformers" not in sys.modules or watch.module is None:
-        return ""
-    from ..weights.settings import find_models
-
-    embeddings = _list_embeddings(list(find_models(watch.module, "").values()))
-    trained = {id(weight) for weight in embeddings if weight.requires_grad}
-    if any(id(each) in trained and not watch.chosen(name) for name, each in frozen.tensors(watch.module).items()):
-        return ""  # each site has an embedding of its own
-
-    tokenizer = getattr(watch.tokenizer, "tokenizer", watch.tokenizer)  # a processor has one
-    if hasattr(tokenizer, "get_vocab"):
-        return _digest_tokens(tokenizer)
-    # Only a trainer names its tokenizer. Of several in the process, none is known to be the model's.
-    digests = set(map(_digest_tokens, _list_tokenizers())) if embeddings else set()
-    return digests.pop() if len(digests) == 1 else ""
+def _count_embedded(watch: ModuleWatch) -> tuple[int, int]:
+    """Return the rows of a module's largest embedding, and of the largest that the site trains for itself."""
+    personal = {id(each) for name, each in frozen.tensors(watch.module).items() if not watch.chosen(name)}
+    layers = [layer for layer in watch.module.modules() if isinstance(vars(layer).get("num_embeddings"), int)]
+    own = [layer for layer in layers if any(id(each) in personal and each.requires_grad for each in layer.parameters())]
+    rows = max((layer.num_embeddings for layer in layers), default=0)
+    personal_rows = max((layer.num_embeddings for layer in own), default=0)
+    return rows, personal_rows
 
 
-def _list_embeddings(models: Sequence[Any]) -> list[Any]:
-    """Return the weights with which models embed tokens."""
-    weights = []
-    for model in models:
-        try:
-            layer = model.get_input_embeddings()
-        except NotImplementedError:
-            continue
-        if hasattr(layer, "num_embeddings"):
-            weights.append(layer.weight)
-    return weights
+def _count_rows(shapes: set[Shape]) -> int:
+    return max((shape[0] for shape in shapes if len(shape) == 2), default=0)
 
 
-def _list_tokenizers() -> list[Any]:
-    tokenization = sys.modules.get("transformers.tokenization_utils_base")
-    return find_instances(tokenization.PreTrainedTokenizerBase) if tokenization is not None else []
-
-
-def _digest_tokens(tokenizer: Any) -> str:
-    try:
-        vocabulary = tokenizer.get_vocab()
-    except NotImplementedError:  # as for a tokenizer of code points
-        return ""
-    return digest_texts(sorted(f"{number} {token}" for token, number in vocabulary.items()))
+def _is_adapter(result: Result) -> bool:
+    assert result.received_layout is not None
+    return any("lora_" in name for name in result.received_layout.by_name)

@@ -19,6 +19,7 @@ from types import FunctionType, ModuleType
 from typing import NoReturn
 
 from ...base.heap import find_instances
+from ...client.inputs import recording
 from ..python_command import Script
 
 _FILE = io.IOBase.__base__ or io.IOBase  # the real base class of all files; the abstract one is only registered
@@ -32,6 +33,7 @@ def run(script: Script) -> NoReturn:
     if "__mp_main__" in sys.modules:  # as multiprocessing does on import, for objects from spawned workers
         sys.modules["__mp_main__"] = main
     sys.path.insert(0, str(script.folder(Path.cwd())))
+    recording.start_at_site()  # the fork server has imported fedjob outside a job
     code = _exit_code(script, main)
     try:
         threading._shutdown()  # type: ignore[attr-defined]

@@ -10,6 +10,7 @@ from typing_extensions import override
 
 from ... import client as api
 from ...api.config import Ranks, SiteConfig
+from ...client.inputs import recording
 from ...client.link.uplink import Uplink
 from ...client.observer import Observer
 from ...errors import RoundRestarted
@@ -102,4 +103,5 @@ def run_script(script: Script, site: Site, network: Network, trained: Counter[tu
     """Run a script as the process of a site."""
     with SimulatedClient(site, network, trained) as client:
         api._simulated.set(client)
+        recording.start_simulated()
         script.main()

@@ -24,6 +24,7 @@ from ...workflows import fedavg
 from ...workflows.peers import Buffer, Buffering, Close, Message
 from ..state import journal
 from ..state.description_record import DescriptionRecord
+from ..state.input_record import InputRecord
 from ..state.job_record import JobRecord
 from ..state.warnings import WARNINGS_FILE, Warnings
 from .answers import Answers
@@ -85,7 +86,8 @@ class Coordinator:
         self.described = DescriptionRecord(folder, attempt)
         self.conditions = Conditions()
         self.warnings = Warnings(folder / WARNINGS_FILE)
-        self._inputs = SiteInputs(limits.accept)
+        input_record = InputRecord(folder, attempt)
+        self._inputs = SiteInputs(limits.accept, input_record.load(), input_record.save)
         self.details = Details()  # of the open round
         self.metric_weights = MetricWeights(limits.max_examples)
 
@@ -97,6 +99,8 @@ class Coordinator:
 
         # The lock, the machine and the owners of its tables.
         self._monitor = Monitor(limits, clock)
+        if defect := self._inputs.compare_stored():
+            self._monitor.fail(explain([defect], limits.accept))
         self._folders = RoundFolders(folder, self._monitor, self.conditions)
         self.dispatcher = Dispatcher(
             clients,
