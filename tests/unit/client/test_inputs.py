@@ -182,6 +182,27 @@ def test_a_script_that_selects_by_name_takes_any_file(run, name, odd):
     assert not run(BY_NAME[name], odd).warnings
 
 
+@pytest.mark.parametrize("wards", [["icu", "surgery", "icu"], ["icu", "surgery", "oncology"]], ids=["as wide", "wider"])
+def test_a_first_look_at_a_table_does_not_count(run, wards):
+    def prepare(table):
+        np.corrcoef(table.select_dtypes("number").values.T)
+        return pd.get_dummies(table[[*FEATURES, "ward"]], drop_first=True).to_numpy(float)
+
+    assert not run(prepare, SWAPPED.assign(ward=wards), ROWS.assign(ward=wards)).warnings
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*urology"):
+        run(prepare, ROWS.assign(ward=[wards[0], "urology", wards[2]]), ROWS.assign(ward=wards))
+
+
+def test_other_categories_fail_the_job_although_the_test_sets_agree(run):
+    def prepare(table):
+        features = table.drop(columns="died")
+        training, _ = (pd.get_dummies(rows).to_numpy(float) for rows in (features[1:], features[:2]))
+        return training
+
+    with pytest.raises(fedjob.JobFailed, match=r"InputsDiffer: .*urology"):
+        run(prepare, ROWS.assign(ward=["icu", "oncology", "urology"]), ROWS.assign(ward=["icu", "oncology", "surgery"]))
+
+
 def test_differences_outside_the_input_do_not_count(run):
     assert not run(without_label, ROWS[["died", *FEATURES]]).warnings
     assert not run(without_label, ROWS.rename(columns={"bmi": "BMI"})).warnings

@@ -30,6 +30,7 @@ def find_tables(
     own_lengths = {length for shape in personal if len(shape) > 1 for length in shape}
     arrays = [names for names in made if len(usage.arrays[names]) < 2 and not _is_superseded(names, made, lengths)]
     arrays = [names for names in arrays if len(names) not in own_lengths]  # a personal layer may read these
+    arrays = [names for names in arrays if not _is_early_stage(usage, names, arrays, lengths)]
     are_joined = _fits(sum(map(len, arrays)), lengths)  # as numbers and one-hot columns often are
 
     inputs = []
@@ -49,6 +50,17 @@ def _is_superseded(names: Names, arrays: list[Names], lengths: Set[int]) -> bool
     narrower = any(set(other) < set(names) for other in selections)
     reordered = any(set(other) == set(names) for other in earlier + later)
     return narrower or reordered
+
+
+def _is_early_stage(usage: Usage, names: Names, arrays: list[Names], lengths: Set[int]) -> bool:
+    """Return whether a later array fits the weights and has most of these columns, as after a first look at a table."""
+    sources = {_find_source(usage, name) or name for name in names}
+    for later in arrays[arrays.index(names) + 1 :]:
+        has_most = 2 * len(set(names).intersection(later)) > len(names)
+        is_other_split = sources == {_find_source(usage, name) or name for name in later}  # such as a test set
+        if has_most and not is_other_split and _fits(len(later), lengths):
+            return True
+    return False
 
 
 def _may_be_indexed(usage: Usage, names: Names, has_selection: Callable[[Names], bool]) -> bool:
