@@ -19,6 +19,7 @@ from .observers.lost_state import LostStateCheck
 from .observers.master_weights import MasterWeightCheck
 from .observers.metrics import Metrics
 from .observers.overwritten_model import OverwriteCheck
+from .observers.repeated_update import RepeatedUpdateCheck
 from .observers.residuals import ResidualCleanup
 from .observers.tensors import BufferCheck, IntegerCheck
 from .observers.training import TrainingCheck
@@ -127,6 +128,7 @@ def assemble_script_checks(
     ]
     if config.traits.has_global_model and not config.traits.trains_freely:
         checks.append(OverwriteCheck(config, warnings.report_defect))
+        checks.append(RepeatedUpdateCheck(config, warnings.report_defect))
         # With a single site or a single round, an optimizer's copy of the weights undoes no other training.
         if len(config.sites) > 1 and config.workflow["rounds"] > 1:
             checks.append(MasterWeightCheck(module_watch, warnings.report_defect))

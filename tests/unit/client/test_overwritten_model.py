@@ -157,3 +157,30 @@ def test_a_student_may_start_afresh_beside_its_teacher():
 
     sites = dict.fromkeys("ab", testing.Script(script))
     assert not testing.run(FedAvg(rounds=3), new_model().state_dict(), sites).warnings
+
+
+@pytest.mark.parametrize("into", [True, False])
+def test_a_model_that_is_built_anew_in_each_round_fails_the_job(into):
+    def script():
+        model = new_model(20 + into)
+        while received := fedjob.receive(into=model if into else None):
+            model.load_state_dict(received.params)
+            model = new_model(100 * received.current_round + ord(fedjob.get_site_name()) + 30 * into)
+            train(model)
+            fedjob.send(fedjob.FLModel(params=model.state_dict(), metrics={}))
+
+    with pytest.raises(fedjob.JobFailed, match="training started from unrelated weights"):
+        testing.run(FedAvg(rounds=2), new_model().state_dict(), dict.fromkeys("ab", testing.Script(script)))
+
+
+def test_a_new_model_in_each_round_may_load_the_global_one():
+    def script():
+        while received := fedjob.receive():
+            train(new_model(1))  # a personal model
+            model = new_model(2)
+            model.load_state_dict(received.params)
+            train(model, ord(fedjob.get_site_name()))
+            fedjob.send(fedjob.FLModel(params=model.state_dict(), metrics={}))
+
+    sites = dict.fromkeys("ab", testing.Script(script))
+    assert not testing.run(FedAvg(rounds=3), new_model().state_dict(), sites).warnings

@@ -7,12 +7,14 @@ mere difference from the global model proves nothing. These two findings do:
 
 - Most of the trained weights start from the same values as in the site's previous round, although the global model has
   changed. They come from a checkpoint or a seed.
-- All weights that held the global model now have the site's previous update or unrelated values. The caller must also
-  establish that the process has no other copy of the global model, such as a teacher or the anchor of a proximal term.
+- All weights that held the global model now have the site's previous update or unrelated values, or a new module with
+  unrelated values is trained. The caller must also establish that the process has no other copy of the global model,
+  such as a teacher or the anchor of a proximal term.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -21,7 +23,7 @@ import numpy as np
 from blake3 import blake3
 from numpy.typing import NDArray
 
-from ...tensors import torch_module
+from ...tensors import foreign, torch_module
 from ...tensors.conversion import widened
 from ...tensors.dtypes import FLOATS
 from ...tensors.precision import rounded
@@ -32,6 +34,7 @@ _SAMPLED_ELEMENTS = 128
 _SEARCHED_ELEMENTS = 16
 _LEAST_CORRELATED = 64  # elements; the correlation of fewer is too noisy
 _UNRELATED = 0.4  # correlation; three standard deviations of that between 64 independent values
+_NEAR = 0.7  # correlation
 
 
 @dataclass(frozen=True, eq=False)
@@ -75,16 +78,32 @@ class TrainedWeight:
 
 
 def take_sample(value: Any) -> Sample | None:
-    """Return a sample of a dense floating-point tensor or array; None for any other value."""
+    """Return a sample of a dense floating-point tensor, array or variable; None for any other value."""
+    if foreign.is_variable(value) or foreign.is_jax_array(value):
+        try:
+            value = foreign.to_numpy(value)
+        except (
+            AttributeError,
+            RuntimeError,
+            TypeError,
+            ValueError,
+        ):  # it has no value yet, or JAX has reused its memory
+            return None
     if isinstance(value, np.ndarray) and value.size and leaves.dtype_code(value) in FLOATS:
         values = value.flat[_choose_elements(value.size)]
-        return Sample(value.size, values.astype(np.float32))
+        with np.errstate(over="ignore"):
+            return Sample(value.size, values.astype(np.float32))
     if not _is_readable(value):
         return None
     values = value.detach().reshape(-1)[_choose_elements(value.numel())]
     # An array fixes the size of its tensor's storage and keeps the tensor alive, where `has_copy` would find it.
     on_host = values.to("cpu", torch_module.loaded().float32, copy=True)
     return Sample(value.numel(), on_host.numpy().copy())
+
+
+def sample_tree(tree: Any) -> dict[str, Sample]:
+    """Return a sample of each leaf that has one, by its name."""
+    return {name: sample for name, value in leaves.leaves(tree).items() if (sample := take_sample(value))}
 
 
 def _is_readable(value: Any) -> bool:
@@ -111,16 +130,18 @@ def holds(own: Sample, received: Sample) -> bool:
 
 
 def has_copy(tensors: Iterable[Any], received: Collection[Sample]) -> bool:
-    """Return whether one of some torch tensors holds a received tensor, alone or flattened together with others."""
+    """Return whether one of some torch tensors or variables holds a received tensor, alone or flattened together with others."""
     if not received:
         return False
     sizes = {each.size for each in received}
     largest = max(received, key=lambda each: each.size)
-    for tensor in filter(_is_readable, tensors):
-        own = take_sample(tensor) if tensor.numel() in sizes else None
+    for tensor in (each for each in tensors if _is_readable(each) or foreign.is_variable(each)):
+        size = math.prod(getattr(tensor, "shape", ()))
+        own = take_sample(tensor) if size in sizes else None
         if own is not None and own.is_varied and any(holds(own, each) for each in received):
             return True
-        if tensor.dim() == 1 and tensor.numel() > largest.size and _contains(tensor.detach(), largest):
+        is_flat = leaves.is_tensor(tensor) and tensor.dim() == 1
+        if is_flat and size > largest.size and _contains(tensor.detach(), largest):
             return True
     return False
 
@@ -168,6 +189,27 @@ def are_unrelated(own: Mapping[str, Sample], received: Mapping[str, Sample]) -> 
             return False
         has_large |= sample.is_varied and received[name].is_varied
     return has_large
+
+
+def resemble_none(own: Iterable[Sample], received: Collection[Sample]) -> bool:
+    """Return whether weights of unknown names are unrelated to all received tensors of their sizes, and there are some."""
+    has_pair = False
+    for sample in filter(_can_correlate, own):
+        for other in (each for each in received if each.size == sample.size):
+            if abs(_correlate(sample, other)) >= _UNRELATED:
+                return False
+            has_pair = True
+    return has_pair
+
+
+def is_near(own: Sample, received: Sample) -> bool:
+    """Return whether a weight still has most of the pattern of a received one."""
+    are_comparable = own.size == received.size and _can_correlate(own) and received.is_varied
+    return are_comparable and _correlate(own, received) >= _NEAR
+
+
+def _can_correlate(sample: Sample) -> bool:
+    return len(sample.values) >= _LEAST_CORRELATED and sample.is_varied
 
 
 def _correlate(one: Sample, other: Sample) -> float:

@@ -13,6 +13,7 @@ from ...api.config import Ranks, SiteConfig
 from ...client.inputs import recording
 from ...client.link.uplink import Uplink
 from ...client.observer import Observer
+from ...client.observers.repeated_update import RepeatedUpdateCheck
 from ...errors import RoundRestarted
 from ...model import FLModel, read_mark
 from ...model.task_kinds import TRAIN
@@ -40,9 +41,10 @@ def answering(function: Callable[[FLModel], FLModel]) -> Script:
     """Return the script that answers each task with a function."""
 
     def main() -> None:
-        client = api.joined()
+        client = SimulatedClient.current()
+        client.allow_fixed_weights()
         while (model := client.receive()) is not None:
-            model.meta = {**(model.meta or {}), "task": SimulatedClient.current().kind}
+            model.meta = {**(model.meta or {}), "task": client.kind}
             read_mark.mark_read(model)  # a function that stands in for training may return fixed weights
             try:
                 client.send(function(model))
@@ -64,6 +66,11 @@ class SimulatedClient(api.Client):
     def kind(self) -> str:
         """The kind of the task that it has received last."""
         return self._work.kind
+
+    def allow_fixed_weights(self) -> None:
+        """Let the site send the same update in every round."""
+        observers = self._session.observers
+        observers[:] = [each for each in observers if not isinstance(each, RepeatedUpdateCheck)]
 
     @staticmethod
     def current() -> SimulatedClient:
