@@ -193,8 +193,6 @@ def answer_task(client: fedjob.Client, app: ClientApp, project: Values, options:
     if finished and not options.no_evaluate:  # Flower evaluates after each round, but not before the first
         config = parse_config(options.evaluate_config, finished)
         _, evaluated, scores = ask(app, context, "evaluate", arrays, config, finished)
-    if finished and evaluated is None and fedjob.get_config()["workflow"].get("options", {}).get("evaluate"):
-        raise ValueError("the app does not evaluate; set workflow.options.evaluate to false")
     metrics = select_numbers(client, scores)
     meta = {"num_evaluated": evaluated} if scores else {}
     if not fedjob.is_train():  # keeps no state, because a run that gets more rounds repeats this call

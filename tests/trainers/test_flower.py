@@ -25,7 +25,6 @@ LINEAR = "linear.task:create_model"
 RECORD = "apps:create_record"
 LIST = "apps:create_list"
 RATE = "--train-config lr=0.05"
-NO_FINAL_EVALUATION = ("--set", "workflow.options.evaluate=false")
 NewApp = Callable[..., Job]
 
 
@@ -160,7 +159,14 @@ def test_a_numpy_client_gets_twelve_arrays_in_order(new_app: NewApp, arguments: 
 )
 def test_an_app_trains_without_evaluation(new_app: NewApp, app: str, initial: str, argument: str) -> None:
     job = new_app(app, f"--initial {initial} {RATE} {argument}")
-    compare_with_flower(job.run(*NO_FINAL_EVALUATION), initial, scores=False)
+    compare_with_flower(job.run(), initial, scores=False)
+
+
+@pytest.mark.nightly
+def test_an_app_without_an_evaluate_function_completes_without_a_score(new_app: NewApp) -> None:
+    run = new_app("apps:trainer").run()
+    assert len(run.history) == 5  # four rounds, and the final evaluation
+    assert not any(each.metrics for each in run.history)
 
 
 @pytest.mark.nightly
@@ -183,7 +189,6 @@ ERRORS = {
     "'steps' is unknown": (LINEAR_APP, f"--initial {LINEAR} --run-config steps=1", ""),
     "set workflow.type to one of": (LINEAR_APP, "", "--set workflow.type=SCAFFOLD"),
     "model.initial": (LINEAR_APP, RATE, ""),
-    "set workflow.options.evaluate to false": ("apps:trainer", "", ""),
     "secaggplus_mod needs Flower's server": ("apps:masked", "", ""),
     "with an error: no rows": ("apps:failing", "", ""),
     "MetricRecord with 'num-examples'": ("apps:unweighted", "", ""),
