@@ -36,6 +36,7 @@ def train_with_both_terms() -> None:
     fedjob.init(net.state_dict())
     while fedjob.is_running():
         received = fedjob.receive(into=net)
+        assert received is not None
         optimizer = torch.optim.SGD(net.parameters(), lr=0.1)
         received.correction.attach(net, optimizer)
         (net(torch.ones(1)).sum() + term(net, copy.deepcopy(net))).backward()
