@@ -69,6 +69,21 @@ def test_small_steps_add_up_in_fedbuff():
     check(TypeAdapter(AnyWorkflow).validate_python({"type": "FedBuff", "rounds": ROUNDS, "quorum": 3}))
 
 
+def test_small_steps_add_up_in_feddyn():
+    def make_client(first_step):
+        def train(received):
+            received.correction.apply({"w": np.zeros(2, "f4")}, {"w": np.zeros(2, "f4")}, 0.5)
+            steps = np.array([first_step if received.current_round == 0 else 0, 1], BF16)
+            return FLModel(params={"w": received.params["w"] + steps})
+
+        return train
+
+    workflow = TypeAdapter(AnyWorkflow).validate_python({"type": "FedDyn", "rounds": 4})
+    clients = {"a": make_client(2.0**-7), **dict.fromkeys("bcde", make_client(0))}
+    result = testing.run(workflow, {"w": np.full(2, START, BF16)}, clients)
+    assert result.params["w"][0] == START + 2.0**-7  # a fifth of a step in the mean, and in each round's correction
+
+
 def test_small_steps_add_up_in_float16():
     check(FedAvg(rounds=ROUNDS), np.float16)
 
