@@ -143,7 +143,8 @@ def test_slow_weights_start_from_the_global_model(kind):
 def test_an_optimizer_that_cannot_follow_starts_afresh_and_is_named(kind):
     job = federate(kind, lambda model: ScheduleFree(model.parameters(), 0.05))
     torch.testing.assert_close(job.params, by_hand(lambda each: ScheduleFree(each, 0.05), fresh=True))
-    [(_, message)] = warnings_of(job)
+    [(reason, message)] = warnings_of(job)
+    assert reason == "OptimizerReset"
     assert "the optimizer ScheduleFree starts afresh in each round" in message
 
 

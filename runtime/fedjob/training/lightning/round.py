@@ -182,7 +182,7 @@ class Round:
     def _restore_optimizers(self) -> None:
         if self._saved:
             for what in self._optimization.restore(self._saved):
-                self._exchange.client.warn("StateNotRestored", what)
+                self._exchange.client.warn("OptimizerReset", what)
             self._trainer.precision_plugin.load_state_dict(self._saved["precision"])
 
     def _begin(self) -> None:
