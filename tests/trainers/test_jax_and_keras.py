@@ -73,3 +73,39 @@ def test_the_variables_of_a_keras_model_are_assigned():
             fedjob.send(fedjob.FLModel(params=model.weights))
 
     assert [each.item() for each in run(script)] == [4, 4]
+
+
+def normalizing(select, *, is_training=True, keeps_statistics=False):
+    """Return a script that trains a model with batch normalization, and exchanges the selected variables."""
+    os.environ.setdefault("KERAS_BACKEND", "jax")
+    import keras
+
+    def script():
+        model = keras.Sequential([keras.Input((1,)), keras.layers.BatchNormalization(name="norm")])
+        weights = select(model)
+        fedjob.init(weights)
+        while fedjob.is_running():
+            fedjob.receive(into=weights)
+            model(np.array([[2.0], [6.0]]), training=is_training)
+            for variable in model.trainable_weights:
+                variable.assign_add(np.ones(1))
+            keep = model.non_trainable_weights if keeps_statistics else None
+            fedjob.send(fedjob.FLModel(params=weights, keep=keep))
+
+    return script
+
+
+def test_trainable_weights_without_their_batch_statistics_fail_the_job():
+    with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: .*model\.weights.*norm/moving_mean"):
+        run(normalizing(lambda model: model.trainable_weights))
+
+
+def test_batch_statistics_that_are_sent_are_averaged():
+    _, _, mean, _ = run(normalizing(lambda model: model.weights))
+    assert mean == pytest.approx(4 * (1 - 0.99**2))
+
+
+@pytest.mark.parametrize("options", [{"is_training": False}, {"keeps_statistics": True}], ids=["frozen", "kept"])
+def test_batch_statistics_may_be_frozen_or_personal(options):
+    gamma, _ = run(normalizing(lambda model: model.trainable_weights, **options))
+    assert gamma == 3

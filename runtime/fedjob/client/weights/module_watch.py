@@ -20,6 +20,7 @@ from ...tensors import precision
 from ..messages import task_meta
 from . import adapters, leaves, left_behind
 from .frozen import FrozenTensors, Gather, is_module, tensors
+from .keras_statistics import KerasStatistics
 from .offered import OfferedTensors
 from .optimizer_watch import OptimizerWatch
 
@@ -49,6 +50,7 @@ class ModuleWatch:
         self._own_loop = False  # the script chooses what it sends
         self._warned: set[str] = set()
         self._optimizers: OptimizerWatch | None = None  # until the round's result
+        self._keras: KerasStatistics | None = None  # until the first round's result
         self._rounds = 0  # in which this process has trained
         self.steps_may_have_missed = False  # see `OptimizerWatch.may_have_missed`; of the latest result
 
@@ -121,6 +123,7 @@ class ModuleWatch:
         self._optimizers = OptimizerWatch()
         if self._rounds == 1:
             self._offered.follow(lambda name: name not in exchanged and self.chosen(name), exchanged)
+            self._keras = None if self._config.traits.trains_freely else KerasStatistics()
 
     def outgoing(self, model: FLModel) -> FLModel:
         """Return a result of a script's own loop under the names of the global model; report what it leaves behind."""
@@ -132,6 +135,7 @@ class ModuleWatch:
             self._check_offered(model, optimizers)
             if self._rounds == 1:
                 self._check_optimizers(model, optimizers)
+                self._check_keras(model)
         if self.frozen is None or not isinstance(model.params, Mapping):
             return model
         if optimizers is not None:
@@ -212,6 +216,12 @@ class ModuleWatch:
     def _check_optimizers(self, result: FLModel, optimizers: OptimizerWatch) -> None:
         lost = optimizers.left_behind(result.params, result.keep, self.module, self.chosen)
         self._report_unexchanged("the model's optimizer also trains parameters that the site does not send", lost)
+
+    def _check_keras(self, result: FLModel) -> None:
+        statistics, self._keras = self._keras, None
+        if statistics is not None:
+            what = "the script must send model.weights instead of trainable_weights, as training also changes"
+            self.report_changed(what, statistics.find_lost(result, self.chosen))
 
     def _check_module(self, result: FLModel, optimizers: OptimizerWatch) -> None:
         """Report the tensors of the watched module that training changes, and that the global model lacks."""
