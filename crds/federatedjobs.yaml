@@ -1984,6 +1984,7 @@ spec:
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance
+                      - UnknownBuffers
                       - BuffersClipped
                       - BinsDoNotFit
                       - SplitChanged

@@ -1224,6 +1224,7 @@ spec:
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance
+                      - UnknownBuffers
                       - BuffersClipped
                       - BinsDoNotFit
                       - SplitChanged

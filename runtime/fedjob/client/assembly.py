@@ -122,7 +122,7 @@ def assemble_script_checks(
         LoopCheck(config, warn, warnings.report_defect),
         LostStateCheck(config, warn),
         LocalModelNote(),
-        BufferCheck(warn),
+        BufferCheck(config, warnings.report_defect),
         IntegerCheck(config, module_watch),
         TrainingCheck(config, module_watch),
     ]

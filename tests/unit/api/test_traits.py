@@ -25,7 +25,6 @@ HOLDS_FOR = {
     "allows_noise": "FedAvg FedProx FedAvgM FedOpt FedBuff FedDyn Ditto Cyclic Median TrimmedMean Krum RFA "
     "CenteredClipping NormClipping Swarm Gossip PeerCyclic",
     "server_replaces_model": "FedAvg FedProx Ditto Cyclic CrossSiteEvaluation Median TrimmedMean",
-    "treats_tensors_alike": "FedAvg FedProx Ditto Cyclic Median TrimmedMean Swarm Gossip PeerCyclic Split",
     "averages_updates": "FedAvg FedProx FedAvgM FedOpt FedBuff FedDyn Ditto CrossSiteEvaluation Swarm "
     "PeerCrossSiteEvaluation SCAFFOLD FedNova",
     "models_stay_at_sites": "Swarm Gossip PeerCyclic Split PeerCrossSiteEvaluation",

@@ -280,11 +280,63 @@ def test_a_module_tells_its_buffers(offers):
             net(torch.tensor([[0.0, 1.0], [2.0, 5.0]]))
             fedjob.send(FLModel(params=net.state_dict()))
 
-    result = run(workflow("FedAvgM", 2), None if offers else net.state_dict(), {"a": Script(train)})
+    start, exchange = (None, Exchange()) if offers else (net.state_dict(), Exchange(buffers=["spread"]))
+    result = run(workflow("FedAvgM", 2), start, {"a": Script(train)}, exchange=exchange)
     assert int(result.params["1.num_batches_tracked"]) == 2
-    if offers:
-        assert_allclose(result.params["spread"], 0.01, rtol=1e-6)
-        assert not result.warnings
-        assert b"fedjob_buffers" not in result.file
-    else:
-        assert "'spread' is a buffer of the script's module" in warnings(result)["UnknownBuffers"]
+    assert_allclose(result.params["spread"], 0.01, rtol=1e-6)
+    assert not result.warnings
+    assert b"fedjob_buffers" not in result.file
+
+
+def run_with_unlisted_buffers(flow, *, shift=3.0, as_list=False, **exchange):
+    """Run a script that sends copies of a weight, of the weight's anchor, and of a buffer that moves by `shift`."""
+
+    def export(state):
+        return [each.numpy().copy() for each in state.values()] if as_list else {n: state[n].clone() for n in state}
+
+    start = {"weight": torch.ones(1, 1), "center": torch.full((2,), 0.1)}
+
+    def train():
+        net = torch.nn.Linear(1, 1, bias=False)
+        net.register_buffer("center", torch.zeros(2, dtype=torch.bfloat16 if shift == 0 else torch.float32))
+        while received := fedjob.receive():
+            values = received.params if as_list else map(received.params.get, start)
+            net.load_state_dict(dict(zip(start, map(torch.as_tensor, values), strict=True)))
+            net.weight.data += 0.25
+            net.center += shift
+            net.register_buffer("anchor", net.weight.detach().clone(), persistent=False)
+            fedjob.send(FLModel(params=export({name: each.float() for name, each in net.state_dict().items()})))
+
+    return run(flow, export(start), {"a": Script(train)}, exchange=Exchange(**exchange))
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings", "name"),
+    [
+        ("FedOpt", {}, "center"),
+        ("NormClipping", {}, "center"),
+        ("FedAvgM", {"as_list": True}, "1"),
+        ("FedAvg", {"params": "Diff", "filters": [{"clip": 1}]}, "center"),
+    ],
+)
+def test_an_unlisted_buffer_fails_a_job_that_distorts_it(kind, settings, name):
+    with pytest.raises(JobFailed, match=rf"UnknownBuffers: .*for weights: {name}\. "):
+        run_with_unlisted_buffers(workflow(kind, 2), **settings)
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "settings"),
+    [
+        ("FedAvg", {}, {"dtype": "BF16"}),
+        ("FedAvg", {}, {"params": "Diff", "filters": [{"clip": 10}]}),
+        ("FedAvgM", {"momentum": 0}, {}),
+        ("FedAvgM", {}, {"shift": 0}),
+        ("FedAvgM", {}, {"as_list": True, "buffers": ["1"]}),
+        ("FedAvgM", {"buffers": ["center"]}, {}),
+        ("CenteredClipping", {"radius": 10}, {}),
+    ],
+    ids=str,
+)
+def test_a_buffer_that_is_constant_listed_or_only_averaged_is_no_defect(kind, options, settings):
+    result = run_with_unlisted_buffers(workflow(kind, 2, **options), **settings)
+    assert (result.rounds, list(result.warnings)) == (2, [])

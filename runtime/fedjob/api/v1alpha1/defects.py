@@ -64,6 +64,11 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "BatchNorm by GroupNorm.",
         subject="tensor",
     ),
+    "UnknownBuffers": DefectKind(
+        "The server's step or a clip distorts a buffer, such as a running mean, that the job takes for a weight.",
+        "List such tensors in spec.model.exchange.buffers of a new job.",
+        subject="tensor",
+    ),
     "BuffersClipped": DefectKind(
         "A clip keeps buffers, such as BatchNorm's statistics, from following the data.",
         "Set or raise bufferClip in spec.model.exchange.filters.",

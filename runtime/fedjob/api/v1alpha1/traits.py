@@ -245,14 +245,6 @@ class Traits:
         return self.step in (Step.REPLACE, Step.REBUILT)
 
     @property
-    def treats_tensors_alike(self) -> bool:
-        """Whether a site can skip the search for buffers that the job takes for weights.
-
-        Cross-site evaluation does not skip it, although its rounds only average.
-        """
-        return self.step is Step.REPLACE and not self.scores_models_of_sites
-
-    @property
     def keeps_momentum(self) -> bool:
         """Whether earlier rounds keep moving every tensor that some update changes."""
         return self.step is Step.MOMENTUM

@@ -33,7 +33,7 @@ WARNINGS = REJECTION_CAUSES | frozenset({
     "GpuUnusable", "ValuesDropped",
     "ScoresIncomplete",
     "OptimizerReset", "StateNotRestored",
-    "TooManyWarnings", "TrainedAgain", "UnknownBuffers",
+    "TooManyWarnings", "TrainedAgain",
     "TaskNotAnswered",
     "ReferenceUnchecked",
     "VolumeTooSmall",

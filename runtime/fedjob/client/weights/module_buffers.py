@@ -3,7 +3,7 @@
 A state dict does not say which of its tensors are buffers. They share their module's memory, though, and so do the
 arrays that `.numpy()` makes of them. So this module scans the heap for torch modules, and compares addresses.
 
-The interface is `marked` for the first offer, and `Unknown` for the updates. They conclude only that a tensor is a
+The interface is `marked` for the first offer, and `select` for an update. `marked` concludes only that a tensor is a
 buffer, and only if a live module has a buffer with its address and shape. Any other tensor, such as a copy, counts as a
 weight unless the job says otherwise.
 
@@ -13,23 +13,19 @@ Do not extend this inspection: the marks change how models are aggregated. A job
 
 from __future__ import annotations
 
-import zlib
-from collections.abc import Container
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
-from ...api.config import SiteConfig
 from ...base.heap import find_instances
 from ...tensors import model_buffers, torch_module
-from ...tensors.dtypes import FLOATS
-from ...tensors.precision import KEEP
-from ...tensors.safetensors import Encoder, flatten
-from ...tensors.tree import blocks, from_encoder
+from ...tensors.safetensors import Encoder
 from .leaves import leaves
+from .round_starts import Sample, take_sample
 
-__all__ = ["Unknown", "marked"]
+__all__ = ["marked", "select"]
 
 
 def marked(offer: Encoder, model: Any) -> Encoder:
@@ -49,29 +45,31 @@ def _buffer_names(model: Any) -> set[str]:
     return {name for name, place in sent.items() if place in places}
 
 
-class Unknown:
-    """Finds buffers that training changes and that the job takes for weights, as it may with `spec.model.initial`."""
+def select(trained: Mapping[str, Sample]) -> list[str]:
+    """Return the names of the trained tensors that have the values and the name of a buffer, even if they are copies.
 
-    def __init__(self) -> None:
-        self._sums: dict[str, int] | None = None  # of the suspects, when they were last sent
+    A buffer with the values of a parameter does not count: it is an anchor or a moving average of that parameter.
+    """
+    if not trained or (torch := torch_module.loaded()) is None:
+        return []
+    modules = find_instances(torch.nn.Module)
+    parameters = {digest for _, digest in _list_digests(modules, "_parameters")}
+    buffers = {(key, digest) for key, digest in _list_digests(modules, "_buffers") if digest not in parameters}
+    digests = {digest for _, digest in buffers}
 
-    def changed(self, params: Any, known: Container[str], sent: Container[str], config: SiteConfig) -> list[str]:
-        """Return those that differ from the previous update, once. known: the job's buffers. sent: names."""
-        travels_unchanged = config.wire_dtype == KEEP and not config.filters
-        if travels_unchanged and config.traits.treats_tensors_alike:
-            return []
-        suspects = _buffer_names(params) if self._sums is None else self._sums
-        chosen = {name for name in suspects if name in sent and name not in known}
-        sums = _checksums(params, chosen) if chosen else {}
-        found = sorted(name for name, before in (self._sums or {}).items() if sums.get(name, before) != before)
-        self._sums = {} if found else sums
-        return found
+    def is_buffer(name: str, digest: str) -> bool:
+        key = name.replace("/", ".").rpartition(".")[2]
+        return digest in digests if model_buffers.is_unnamed(name) else (key, digest) in buffers
+
+    return [name for name, sample in trained.items() if is_buffer(name, sample.digest)]
 
 
-def _checksums(params: Any, chosen: set[str]) -> dict[str, int]:
-    tree = from_encoder(flatten(params, chosen.__contains__))
-    floats = (spec for spec in tree.layout.specs if spec.dtype in FLOATS)
-    return {spec.name: sum(zlib.crc32(tree.read(spec, *at).tobytes()) for at in blocks(spec)) for spec in floats}
+def _list_digests(modules: list[Any], kind: str) -> Iterator[tuple[str, str]]:
+    """Yield the key and the digest of each tensor of a kind. A module that is being built may still lack the kind."""
+    for module in modules:
+        for key, tensor in vars(module).get(kind, {}).items():
+            if sample := take_sample(tensor):
+                yield key, sample.digest
 
 
 def _place(torch: Any, value: Any) -> tuple[int, tuple[int, ...]] | None:
