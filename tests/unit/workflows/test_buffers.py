@@ -181,7 +181,8 @@ def test_no_tensor_takes_an_update_beyond_its_clip(exchange, larger):
 
 def test_integers_that_fit_pass_a_clip_but_no_batch_counter():
     start = {"w": np.zeros(1), "bn.num_batches_tracked": np.zeros((), "i8"), "step": np.zeros((), "i8")}
-    found = clipped(start, {"bn.num_batches_tracked": np.array(500), "step": np.array(3)}, {"clip": 5}).params
+    changed = {"w": np.ones(1), "bn.num_batches_tracked": np.array(500), "step": np.array(3)}
+    found = clipped(start, changed, {"clip": 5}).params
     assert (found["bn.num_batches_tracked"], found["step"]) == (0, 3)
 
 
