@@ -18,6 +18,7 @@ INSPECTORS = {
     "runtime/fedjob/client/weights/stale_copies.py": "the heap, for the module that holds the received model",
     "runtime/fedjob/client/weights/module_buffers.py": "the heap, for the buffers of modules",
     "runtime/fedjob/client/weights/keras_statistics.py": "the heap, for the layers behind the variables of Keras",
+    "runtime/fedjob/client/weights/offered.py": "the heap, for the parameters behind offered copies",
     "runtime/fedjob/client/weights/optimizer_watch.py": "the heap, for the names of parameters",
     "runtime/fedjob/client/weights/temporaries.py": "reference counts and the caller's bytecode, for temporary copies",
     "runtime/fedjob/client/inputs/data_frames.py": "the stack, for the script's calls of pandas, and the names in its code",

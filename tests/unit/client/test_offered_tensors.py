@@ -1,5 +1,7 @@
 """An initial model that lacks a layer of the script's model."""
 
+import copy
+
 import numpy as np
 import pytest
 import torch
@@ -110,6 +112,39 @@ def test_a_parameter_fails_the_job_only_if_it_is_trained(uses_into, options):
     assert not run(torch_loop(["body"], uses_into=uses_into), torch.ones(2), **options).warnings
     with pytest.raises(fedjob.JobFailed, match="TensorsNotExchanged"):
         run(torch_loop(["body", "head"], uses_into=uses_into), torch.ones(2), **options)
+
+
+def loop_of_copies(export, *, trains_head=True, keeps=False, has_personal_copy=False):
+    """Return a script that offers and sends `export(tensor)` in place of its parameters."""
+
+    def script():
+        model = torch.nn.ParameterDict({"body": torch.ones(2), "head": torch.tensor(np.random.default_rng().random(8))})
+        personal = copy.deepcopy(model) if has_personal_copy else {"head": torch.rand(8, requires_grad=True)}
+        fedjob.init({name: export(each) for name, each in model.state_dict().items()})
+        while received := fedjob.receive():
+            model["body"].data.copy_(torch.as_tensor(received.params["body"]))
+            (model["body"].sum() * model["head"].sum() + personal["head"].sum()).backward()
+            torch.optim.SGD(model.values() if trains_head else [model["body"]], lr=0.01).step()
+            torch.optim.SGD([personal["head"]], lr=0.01).step()
+            keep = {"head": model["head"].detach().clone()} if keeps else None
+            fedjob.send(FLModel(params={"body": export(model["body"].detach())}, metrics={"loss": 1}, keep=keep))
+
+    return script
+
+
+@pytest.mark.parametrize("export", [torch.clone, lambda tensor: tensor.numpy().copy()], ids=["tensors", "arrays"])
+def test_an_offered_copy_fails_the_job_if_its_parameter_is_trained(export):
+    with pytest.raises(fedjob.JobFailed, match=LOST):
+        run(loop_of_copies(export), torch.ones(2))
+
+
+@pytest.mark.parametrize(
+    ("script", "include"),
+    [({}, ["!head"]), ({"keeps": True}, []), *(({"trains_head": False, "has_personal_copy": x}, []) for x in (0, 1))],
+    ids=["excluded", "kept", "frozen", "frozen beside a trained copy"],
+)
+def test_an_offered_copy_of_a_personal_or_frozen_parameter_is_no_defect(script, include):
+    assert not run(loop_of_copies(torch.clone, **script), torch.ones(2), exchange=Exchange(include=include)).warnings
 
 
 @pytest.mark.integration

@@ -1,22 +1,24 @@
 """The tensors that a script has offered and that the global model lacks, as it can with `spec.model.initial`.
 
-They are followed through weak references, so that an offer takes no memory. An offered copy that the script does not
-keep is gone before training begins, and cannot be followed.
+They are followed through weak references, so that an offer takes no memory. In place of an offered copy, the torch
+parameter with its values is followed, if the heap has exactly one.
 """
 
 from __future__ import annotations
 
 import sys
 import weakref
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
 import numpy as np
 
+from ...base.heap import find_instances
 from ...tensors import foreign, torch_module
 from ...tensors.dtypes import FLOATS
 from . import frozen, leaves
+from .round_starts import take_sample
 
 Reference = Callable[[], Any]
 """Returns a tensor, or None once the script has released it."""
@@ -29,11 +31,13 @@ class OfferedTensors:
         found = {name: _refer_to(slot) for name, slot in leaves.slots(offer)}
         self.names = frozenset(leaves.leaves(offer))
         self._references = {name: reference for name, reference in found.items() if reference is not None}
+        self._digests = _take_digests(offer)
         self._before: dict[str, tuple[tuple[int, ...], object]] = {}
         self._replaceable: set[str] = set()
 
     def follow(self, is_followed: Callable[[str], bool], exchanged: Collection[str]) -> None:
         """Record the values of some tensors, except for further names of an exchanged one. Forget all others."""
+        self._references |= _refer_to_originals(self._digests, is_followed)
         tensors = {name: reference() for name, reference in self._references.items()}
         tied = {id(tensor) for name, tensor in tensors.items() if name in exchanged}
         followed = {
@@ -62,6 +66,29 @@ class OfferedTensors:
     def find_replaced(self) -> dict[str, tuple[int, ...]]:
         """Return the shapes of the arrays that the script has replaced, as `head = head - step` does."""
         return {name: shape for name, shape in self.list_released().items() if not _has_jax_copy(*self._before[name])}
+
+
+def _take_digests(offer: Any) -> dict[str, str]:
+    """Return digests of the tensors whose values can identify a parameter, which zeros and ones cannot."""
+    if torch_module.loaded() is None:
+        return {}
+    values = leaves.leaves(offer).items()
+    samples = {name: take_sample(each) for name, each in values if leaves.is_tensor(each) or type(each) is np.ndarray}
+    return {name: sample.digest for name, sample in samples.items() if sample and sample.is_varied}
+
+
+def _refer_to_originals(digests: Mapping[str, str], is_followed: Callable[[str], bool]) -> dict[str, Reference]:
+    """Return references to the only parameters with some digests. Of several, any may be a teacher or a personal one."""
+    tied = {digest for name, digest in digests.items() if not is_followed(name)}
+    wanted = {name: digest for name, digest in digests.items() if digest not in tied}
+    if not wanted:  # looking through all objects takes a tenth of a second
+        return {}
+    parameters: dict[str, list[Any]] = {}
+    for parameter in find_instances(torch_module.loaded().nn.Parameter):
+        if sample := take_sample(parameter):
+            parameters.setdefault(sample.digest, []).append(parameter)
+    matches = {name: parameters.get(digest, []) for name, digest in wanted.items()}
+    return {name: weakref.ref(found[0]) for name, found in matches.items() if len(found) == 1}
 
 
 def _refer_to(slot: leaves.Slot) -> Reference | None:
