@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 
 DTYPES = "dtypes"  # in the meta of an offer: the server asks for the list; in that of its result: the list
+UNMATCHED = "unmatched"  # beside the list: the patterns of `exchange.include` that match none of the script's tensors
 ADOPTED = ("F16", "BF16", "F32")
 
 

@@ -32,7 +32,7 @@ from ..model import PARTS, FLModel, MetaKey
 from ..model.header import Header, read_header
 from ..model.inputs import Inputs, read_inputs
 from ..model.receipt import Receipt
-from ..model.script_dtypes import DTYPES
+from ..model.script_dtypes import DTYPES, UNMATCHED
 from ..model.task_kinds import ADDED, DESCRIBE
 from ..tensors.safetensors import flatten
 from ..transport.objects.tensor_file import read_values
@@ -186,7 +186,7 @@ class _ResidentRank(FirstRank):
         if not isinstance(header, Header):
             return messages.declined(task, header.message), []
         parts = {"params": flatten({})} if only_describes else answer.parts
-        meta = {DTYPES: header.meta.get(DTYPES)} if messages.asks_for_dtypes(task) else {}
+        meta = {key: header.meta.get(key) for key in (DTYPES, UNMATCHED)} if messages.asks_for_dtypes(task) else {}
         return messages.announce(task, Header(meta=meta, whole=header.whole, description=header.description), parts)
 
     def run_script(self, task: wire.Task) -> Answer | None:

@@ -69,7 +69,7 @@ def choose(config: ServerConfig, coordinator: Coordinator, initial: TensorFile |
         names = ", ".join([*list(model.layout.by_name)[:6], "…"][: len(model.layout.specs)])
         which, whose = "the initial model", f"the initial model, whose {len(model.layout.specs)} tensors are {names}"
         left = ""
-        checked = tuple(precision.unmatched_patterns(list(initial.layout.by_name), include))
+        checked = _find_idle_patterns(config, coordinator, initial)
     if not model.layout.specs:
         raise JobFailed("EmptyModel", f"{which} has no tensors{left}: there is nothing to train")
     for pattern in precision.unmatched_patterns(list(model.layout.by_name), checked):
@@ -113,7 +113,8 @@ def _adopt_dtypes(config: ServerConfig, coordinator: Coordinator, model: Tree) -
     halves = [tensor for tensor in model.layout.specs if tensor.dtype in precision.HALVES]
     if not (is_file and spec.workflow.rounds and halves):
         return model
-    listed = _ask_for_dtypes(config, coordinator)
+    answers = _ask_scripts(config, coordinator, script_dtypes.DTYPES)
+    listed = next(filter(None, answers), None)
     adopted = {}
     for tensor in halves:
         dtype = script_dtypes.look_up(listed, tensor.name)
@@ -128,8 +129,18 @@ def _adopt_dtypes(config: ServerConfig, coordinator: Coordinator, model: Tree) -
     return precision.with_own_dtypes(model, adopted)
 
 
-def _ask_for_dtypes(config: ServerConfig, coordinator: Coordinator) -> object:
-    """Return the list of a site that trains in the first round; None if no such site sends one."""
+def _find_idle_patterns(config: ServerConfig, coordinator: Coordinator, initial: TensorFile) -> tuple[str, ...]:
+    """Return the patterns that match no tensor of a file, except those that exclude a further tensor of a script."""
+    idle = precision.unmatched_patterns(list(initial.layout.by_name), config.job.spec.model.exchange.include)
+    if idle and not precision.choosing(idle):
+        for unmatched in _ask_scripts(config, coordinator, script_dtypes.UNMATCHED):
+            if isinstance(unmatched, list):
+                idle = [pattern for pattern in idle if pattern in unmatched]
+    return tuple(idle)
+
+
+def _ask_scripts(config: ServerConfig, coordinator: Coordinator, key: str) -> list[object]:
+    """Return an entry of `script_dtypes` from each site that trains in the first round and answers."""
     workflow = config.job.spec.workflow
     sites = sample(coordinator.clients, workflow.clients_per_round, workflow.seed, 0)
     question = replace(Offer(), meta={DESCRIBE: True, script_dtypes.DTYPES: True})
@@ -138,8 +149,8 @@ def _ask_for_dtypes(config: ServerConfig, coordinator: Coordinator) -> object:
     except JobFailed as e:
         if e.reason != "QuorumNotMet":
             raise
-        return None
-    return next(filter(None, (answer.meta.get(script_dtypes.DTYPES) for answer in answers)), None)
+        return []
+    return [answer.meta.get(key) for answer in answers]
 
 
 def _description(initial: TensorFile) -> Description:

@@ -65,6 +65,12 @@ def test_a_personal_array_is_kept_excluded_or_accepted(train):
     assert not run(numpy_loop(train), accept=[Acceptance(reason="TensorsNotExchanged", tensor="head")]).warnings
 
 
+def test_a_pattern_may_exclude_an_array_that_only_the_script_has():
+    assert not run(numpy_loop(in_place), exchange=Exchange(include=["!head"])).warnings
+    with pytest.raises(fedjob.JobFailed, match=r"NoTensorIncluded: .*'!haed' matches no tensor"):
+        run(numpy_loop(in_place), exchange=Exchange(include=["!head", "!haed"]))
+
+
 def test_a_frozen_array_may_stay_at_the_site():
     assert not run(numpy_loop(frozen)).warnings
 

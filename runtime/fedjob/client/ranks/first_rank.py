@@ -21,8 +21,9 @@ from ...model import FLModel
 from ...model.header import Header
 from ...model.inputs import Inputs
 from ...model.receipt import Receipt
-from ...model.script_dtypes import DTYPES, abbreviate
+from ...model.script_dtypes import DTYPES, UNMATCHED, abbreviate
 from ...model.task_kinds import TaskKind, for_script
+from ...tensors.precision import unmatched_patterns
 from ...tensors.safetensors import flatten
 from ...transport.wire import wire_pb2 as wire
 from .. import messages
@@ -135,7 +136,8 @@ class FirstRank(Rank):
         module = self._offer.target if watch.module is None else watch.module
         dtypes = checkpoint_fit.list_dtypes(module, self._offer.model)
         listed = abbreviate({name: dtype for name, dtype in dtypes.items() if watch.chosen(name)})
-        return messages.announce(task, Header(meta={DTYPES: listed}), {"params": flatten({})})
+        meta = {DTYPES: listed, UNMATCHED: unmatched_patterns(list(dtypes), self._config.include)}
+        return messages.announce(task, Header(meta=meta), {"params": flatten({})})
 
     def _prepare_task(self, task: wire.Task) -> wire.Task | None:
         for layer in self._layers:
