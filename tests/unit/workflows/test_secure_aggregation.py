@@ -176,6 +176,32 @@ def test_16_bits_with_unequal_weights_keep_the_weighted_mean():
     assert not masked.warnings
 
 
+@pytest.mark.parametrize(
+    ("trained", "stored"), [(ml_dtypes.bfloat16,) * 2, (np.float16,) * 2, (ml_dtypes.bfloat16, np.float32)]
+)
+def test_a_sum_of_sparse_16_bit_steps_does_not_tell_their_sites(monkeypatch, trained, stored):
+    count, examples = 20_000, {"a": 5000, "b": 700, "c": 90}
+    random = np.random.default_rng(0)
+    binades = 2.0 ** random.integers(-4, 0, count)
+    places = binades * float(ml_dtypes.finfo(trained).eps)
+    old = (binades * random.uniform(1.1, 1.9, count)).astype(trained).astype(stored)
+    steps = {site: (random.random(count) < 0.1) | (np.arange(count) < 5000) for site in examples}
+    sums, mean = [], _Sum._mean
+
+    def observed(self, roster, total):
+        sums.append(fixed_point.dequantized(total, roster.scales)("w", 0, count))
+        return mean(self, roster, total)
+
+    monkeypatch.setattr(_Sum, "_mean", observed)
+    both({"w": old}, lambda site, _: {"w": (old + steps[site] * places).astype(stored)}, weight=examples.get)
+    counted = sums[0] / places * sum(examples.values()) / examples["a"]
+    assert np.abs(counted - counted.round()).max() < 1e-4, "every step has the size of the largest site's"
+    assert not counted[sum(steps.values()) == 0].any()
+    assert counted[:5000].max() == pytest.approx(3), "the scale holds the steps of all sites"
+    alone = steps["b"] & ~steps["a"] & ~steps["c"]
+    assert counted[alone].mean() == pytest.approx(700 / 5000, abs=0.03)
+
+
 def test_a_site_that_does_not_dither_16_bits_fails_the_job_before_the_sum_is_opened(monkeypatch):
     monkeypatch.setattr(masking, "DITHERS", "unknown")  # as in fedjob 0.5
     monkeypatch.setattr(masking.Masker, "_open", None)
@@ -584,7 +610,7 @@ def test_a_weighted_sum_of_two_honest_sites_does_not_give_their_updates(monkeypa
 
     monkeypatch.setattr(_Sum, "_mean", seen)
     if not dithers:
-        monkeypatch.setattr(Masker, "_dithered", lambda _self, _roster, _frozen, update: update)
+        monkeypatch.setattr(Masker, "_dithered", lambda _self, _roster, _frozen, update, stride: update)
     model = {"w": np.full(300, 1.3, np.float32)}
     masked, plain = both(
         model, lambda s, p: {"w": p["w"] + np.float32(place) * steps[s].astype("f4")}, weight=weights.get

@@ -3,6 +3,10 @@
 A difference of two weights is a small multiple of their last place. From n_a k_a + n_b k_b with large, known n and small
 integers k, a server can compute both k. Uniform noise of one last place removes that grid. In the mean it is smaller
 than the rounding of the model itself.
+
+That does not suffice for 16-bit weights, of which a round may change only a few, by one step: the size of a sum with a
+single term tells its n. Each site therefore rounds its term at random to a multiple of the largest n, without bias. The
+sum then counts steps as an unweighted one does.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ from collections.abc import Mapping
 import ml_dtypes
 import numpy as np
 
+from ...tensors import model_buffers
 from ...tensors.conversion import widened
 from ...tensors.dtypes import FLOATS, numpy_dtype
 from ...tensors.safetensors import TensorSpec, own_dtypes
@@ -21,18 +26,30 @@ from . import masks
 from .widened_weights import find_widened
 
 _EXPONENT_BITS = {4: 0xFF << 23, 8: 0x7FF << 52}  # by the size of a number
+_LARGEST_STEP = 0.25  # of a weight; beyond that, the last place of the old weight may be too coarse for the new one
 
 
-def dithered(update: Tree, base: Tree, exponents: Mapping[str, int], seed: bytes) -> Tree:
+def is_coarse(update: Tree, base: Tree) -> bool:
+    """Return whether a difference from `base` has weights that were trained in fewer than 32 bits."""
+    return any(map(is_narrow, _find_trained_dtypes(update, base).values()))
+
+
+def bound_aligned_share(share: float, largest_share: float) -> float:
+    """Return the factor by which the bound of an update bounds its term of the sum, once its steps are aligned."""
+    return share + 2 * largest_share
+
+
+def dithered(update: Tree, base: Tree, exponents: Mapping[str, int], seed: bytes, stride: float | None = None) -> Tree:
     """Return a difference from `base` with up to half a last place added to each number that has changed.
 
     Its blocks have at least 32 bits. exponents: by tensor; they still bound the result. seed: unknown to the server.
+    stride: the largest share of the sum divided by this site's. With it, steps of 16-bit weights are instead aligned to
+    multiples of so many last places, within `bound_aligned_share`.
     """
     zeros = LazyTree(update.layout, lambda _, start, stop: np.zeros(stop - start, np.int32))
     random = masks.masked(zeros, [seed], ())
-    trained_in = {spec.name: spec.dtype for spec in base.layout.specs}
-    trained_in |= own_dtypes(base.layout)
-    trained_in |= find_widened(update, base)
+    trained_in = _find_trained_dtypes(update, base)
+    variances = model_buffers.variances(base.layout)  # a step of another site's size could turn one negative
 
     def read(spec: TensorSpec, start: int, stop: int) -> Block:
         change = update.read(spec, start, stop)
@@ -41,14 +58,36 @@ def dithered(update: Tree, base: Tree, exponents: Mapping[str, int], seed: bytes
         change = change.astype(np.float64, copy=False) if spec.dtype == "F64" else _to_float32(change)
         old = widened(base.read(base.layout.by_name[spec.name], start, stop)).astype(change.dtype, copy=False)
         with np.errstate(all="ignore"):  # the model may have constants that are not finite
-            noise = random.read(spec, start, stop).astype(change.dtype)
+            draws = random.read(spec, start, stop)
+            noise = draws.astype(change.dtype)
             noise *= 2.0**-32
             noise *= _measure_grid(old, change, trained_in[spec.name], spec.dtype)
             noise += change
             most = np.ldexp(change.dtype.type(1), exponents[spec.name])
-            return noise.clip(-most, most, out=noise)
+            noise.clip(-most, most, out=noise)
+            if stride is None or not is_narrow(trained_in[spec.name]) or spec.name in variances:
+                return noise
+            place = _last_place(old, trained_in[spec.name])
+            size = np.abs(change)
+            steps = np.flatnonzero((size > 0) & (size >= place / 2) & (size <= np.abs(old) * _LARGEST_STEP))
+
+        aligned = noise.astype(np.float64)  # the rounding error of 32 bits would tell the site
+        aligned[steps] = _round_at_random(change[steps], place[steps].astype(np.float64) * stride, draws[steps])
+        return aligned
 
     return LazyTree(update.layout, read)
+
+
+def _find_trained_dtypes(update: Tree, base: Tree) -> dict[str, str]:
+    stored = {spec.name: spec.dtype for spec in base.layout.specs}
+    return stored | own_dtypes(base.layout) | find_widened(update, base)
+
+
+def _round_at_random(values: Block, grid: Block, draws: Block) -> Block:
+    """Return a neighboring multiple of the grid for each value, whose expectation is that value. draws: uniform int32."""
+    thresholds = draws * 2.0**-32 + 0.5
+    multiples: Block = np.floor(values / grid + thresholds) * grid
+    return multiples
 
 
 def _measure_grid(old: Block, change: Block, weight_dtype: str, change_dtype: str) -> Block:

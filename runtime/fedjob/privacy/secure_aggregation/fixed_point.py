@@ -51,7 +51,7 @@ def exponent_of(magnitude: float) -> int:
 
 
 def common_exponent(exponents: Sequence[int], shares: Sequence[float]) -> int:
-    """Return the least e with Σ p_k 2^e_k <= 2^e, within the headroom. shares: the p_k, which sum to 1."""
+    """Return the least e with Σ p_k 2^e_k <= 2^e, within the headroom. shares: the p_k."""
     top = max(exponents)
     total = math.fsum(math.ldexp(share, each - top) for each, share in zip(exponents, shares, strict=True))
     return max(top + exponent_of(total * (1 - 2.0**-30)), LEAST_EXPONENT)

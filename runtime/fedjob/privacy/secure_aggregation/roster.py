@@ -30,6 +30,7 @@ class Frozen:
 
     update: its random ID. model: digest of the model that it was trained from. key: the site's public key, and
     introduction: by which others verify it. exponents: of the floating-point tensors, in name order.
+    is_coarse: it has 16-bit weights, whose steps the site aligns if the scales leave room for that.
     """
 
     update: Hex
@@ -37,6 +38,7 @@ class Frozen:
     key: Hex
     introduction: str
     exponents: tuple[Exponent, ...]
+    is_coarse: bool = False
 
 
 @dataclass(frozen=True)
@@ -83,6 +85,10 @@ class Roster:
     def share(self, site: str) -> float:
         """Return a member's share of the weight."""
         return shares([member.weight for member in self.members])[self.holder(site) - 1]
+
+    def stride(self, site: str) -> float:
+        """Return how many times a member's weight the largest one is."""
+        return max(member.weight for member in self.members) / self.by_site[site].weight
 
 
 def shares(weights: Sequence[float]) -> list[float]:

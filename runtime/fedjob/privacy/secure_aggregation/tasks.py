@@ -21,6 +21,7 @@ COUNTS = "counts"
 DIGEST = "roster"  # in the meta of a result: the roster that it is for. A site that has lost its update omits it
 NEW_KEY = "NewKey"  # in its place: the site no longer has the key with which it has masked
 DITHERS = "dithers"  # in the meta of a masked upload: the site dithers 16 bits too, which fedjob 0.5 does not
+HAS_ROOM = "hasRoom"  # in the meta of a Mask task: the scales leave room for the aligned steps of coarse updates
 MASK = TaskKind("Mask", returns=(MASKED, SHARES), adds_upload=True, keeps_metrics=True)
 OPEN = TaskKind("Open", returns=(SHARES,), aside=True, ignores_required=True)  # their uploads count already
 SCORES = TaskKind("Scores", returns=(COUNTS,), needs=(COUNTS,), aside=True, adds_upload=True, follows_round=True)

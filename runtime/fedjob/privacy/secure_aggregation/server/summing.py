@@ -36,7 +36,7 @@ from ....workflows.aggregation import WEIGHTINGS, Summed, stepped, weigh
 from ....workflows.algorithm import AnyAlgorithm
 from ....workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
 from ....workflows.peers import Answers, Close, Message, ServerPeers
-from .. import double_masking, fixed_point, masks
+from .. import dither, double_masking, fixed_point, masks
 from ..fixed_point import Scale
 from ..roster import Frozen, Member, Roster, read, shares, to_json
 from ..shares import read_shares
@@ -44,6 +44,7 @@ from ..tasks import (
     DIGEST,
     DITHERS,
     FROZEN,
+    HAS_ROOM,
     INTRODUCTIONS,
     MASK,
     MASKED,
@@ -228,7 +229,8 @@ class _Sum:
         frozen = {site: read(Frozen, bytes_in(update.parts[FROZEN])) for site, update in self._updates.items()}
         by_site = weigh(self._updates.values(), self._by)
         members = tuple(Member(s, f.update, f.key, float(by_site[s])) for s, f in frozen.items())
-        weights, buffers = shares([member.weight for member in members]), model_buffers.floats(self._model.layout)
+        weights = _bound_shares(members, frozen)
+        buffers = model_buffers.floats(self._model.layout)
         scales = tuple(
             # The channels of a buffer, such as a variance, may differ by more orders of magnitude than 32 bits hold.
             Scale(spec.name, spec.count, 64 if spec.dtype == "F64" or spec.name in buffers else 32, exponent)
@@ -240,7 +242,8 @@ class _Sum:
         introductions = {site: each.introduction for site, each in frozen.items()}
         parts = {ROSTER: opaque(to_json(roster)), INTRODUCTIONS: opaque(to_json(introductions))}
         integers = MaskedIntegers(fixed_point.layout_of(scales))
-        return roster, Message(MASK.name, number, parts, encodings={MASKED: integers, SHARES: _shares_of(roster)})
+        encodings = {MASKED: integers, SHARES: _shares_of(roster)}
+        return roster, Message(MASK.name, number, parts, meta={HAS_ROOM: True}, encodings=encodings)
 
     def _check_frozen(self, data: bytes, header: Header) -> None:
         frozen = read(Frozen, data)
@@ -300,6 +303,17 @@ class _Sum:
         sites = [site for site, upload in uploads.items() if upload.meta.get(DITHERS) is not True]
         cause = "has a version of fedjob that does not dither 16-bit updates"
         self._peers.require_accepted(*(Defect("CoarseUpdates", f"site {site} {cause}", site) for site in sites))
+
+
+def _bound_shares(members: Sequence[Member], frozen: Mapping[str, Frozen]) -> list[float]:
+    """Return each member's share of the weight, with room for its aligned steps."""
+    exact = shares([member.weight for member in members])
+    if len({member.weight for member in members}) == 1:
+        return exact
+    return [
+        dither.bound_aligned_share(share, max(exact)) if frozen[member.site].is_coarse else share
+        for member, share in zip(members, exact, strict=True)
+    ]
 
 
 def _shares_of(roster: Roster) -> OpaqueBytes:

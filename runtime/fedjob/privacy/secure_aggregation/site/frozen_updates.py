@@ -15,6 +15,7 @@ from ....tensors.dtypes import FLOATS
 from ....tensors.safetensors import TensorSpec
 from ....tensors.tree import Block, LazyTree, Tree
 from ....transport.objects.tensor_file import TensorFile, open_tensor_file, write
+from .. import dither
 from ..fixed_point import exponent_of, magnitude_of
 from ..roster import Frozen, Roster, read, to_json
 
@@ -53,8 +54,13 @@ class FrozenUpdates:
         self._folder, self._shared = folder, shared or folder
         self._last: tuple[Stored, TensorFile] | None = None  # need not be verified
 
-    def freeze(self, number: int, update: Tree, examples: float, model: str, key: str, introduction: str) -> Frozen:
-        """Store the update of a round under a new ID, and delete those of other rounds. Raises NotFinite and OSError."""
+    def freeze(
+        self, number: int, update: Tree, examples: float, model: str, key: str, introduction: str, base: Tree | None
+    ) -> Frozen:
+        """Store the update of a round under a new ID, and delete those of other rounds. Raises NotFinite and OSError.
+
+        base: the model of which it is the difference; None if the update is never dithered.
+        """
         make_folder(self._folder)
         self._last = None  # an open file keeps its disk space
         for path in (*self._folder.glob("update-*"), *self._folder.glob(".update-*")):
@@ -73,7 +79,8 @@ class FrozenUpdates:
         name = secrets.token_hex(32)
         file = write(self._path(number, name), LazyTree(update.layout, measured))
         exponents = tuple(exponent_of(max(magnitudes[tensor])) for tensor in sorted(magnitudes))
-        stored = Stored(number, examples, file.digest, Frozen(name, model, key, introduction, exponents))
+        is_coarse = base is not None and dither.is_coarse(file, base)
+        stored = Stored(number, examples, file.digest, Frozen(name, model, key, introduction, exponents, is_coarse))
         atomic_write(file.path.with_suffix(".json"), to_json(stored), durable=False)
         self._last = stored, file
         return stored.frozen

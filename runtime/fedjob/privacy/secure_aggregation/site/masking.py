@@ -17,7 +17,7 @@ from ....api.config import SiteConfig
 from ....api.endings import EVALUATE_ONLY_HINT
 from ....base.failure import Failure
 from ....client.layer import Layer, Offer
-from ....client.messages import Result, base_path, declined
+from ....client.messages import Result, base_path, declined, open_base
 from ....client.outbound import withheld
 from ....client.outbound.gate import Gate
 from ....client.peers.identity import OwnKey
@@ -40,7 +40,21 @@ from ..dither import dithered
 from ..double_masking import Participant
 from ..roster import Frozen, Roster, objection, objection_to_mask, read, to_json
 from ..shares import shares_part
-from ..tasks import DIGEST, DITHERS, FROZEN, INTRODUCTIONS, MASK, MASKED, NEW_KEY, OPEN, ROSTER, SCORES, SEALED, SHARES
+from ..tasks import (
+    DIGEST,
+    DITHERS,
+    FROZEN,
+    HAS_ROOM,
+    INTRODUCTIONS,
+    MASK,
+    MASKED,
+    NEW_KEY,
+    OPEN,
+    ROSTER,
+    SCORES,
+    SEALED,
+    SHARES,
+)
 from .frozen_updates import FrozenUpdates, NotFinite
 from .masked_scores import MaskedScores
 
@@ -104,9 +118,12 @@ class Masker(Layer):
             why = f"the result has no params; send FLModel(params=…), or skip(reason); {EVALUATE_ONLY_HINT}"
             return self._decline(announce, "NoParams", why)
         examples = float(withheld.field(announce.header, "num_examples"))
-        told = withheld.field(announce.header, "base"), self._key.card.key, self._keyring.introduction().decode()
+        model = withheld.field(announce.header, "base")
+        told = model, self._key.card.key, self._keyring.introduction().decode()
+        may_dither = self._config.noise is None and self._config.workflow["options"]["weighting"] != "Uniform"
+        base = open_base(self._config, model) if may_dither else None
         try:
-            frozen = self._updates.freeze(announce.key.round, from_encoder(params), examples, *told)
+            frozen = self._updates.freeze(announce.key.round, from_encoder(params), examples, *told, base)
         except NotFinite as e:
             why = f"params: {e.args[0]!r} has new NaN or infinite values; training has diverged"
             return self._decline(announce, "NotFinite", why)
@@ -136,14 +153,16 @@ class Masker(Layer):
         if why := objection_to_mask(roster, site, stored.frozen, weight, sizes):
             self._refuse(why)
         self._verify_keys(roster, read(dict[str, str], bytes_in(task.parts[INTRODUCTIONS])))
-        if (numbers := self._dithered(roster, stored.frozen, update)) is None:
+        aligns_steps = stored.frozen.is_coarse and task.meta.get(HAS_ROOM) is True
+        stride = roster.stride(site) if aligns_steps else None
+        if (numbers := self._dithered(roster, stored.frozen, update, stride)) is None:
             return Message(MASK.name, task.round)
         own = Participant(roster, site, self._key.private)
         masked = own.masked(fixed_point.quantized(numbers, roster.scales, roster.share(site)))
         parts = {MASKED: masked, SHARES: shares_part(own.sealed_shares())}
         return Message(MASK.name, task.round, parts, meta={DIGEST: roster.digest.hex(), DITHERS: True})
 
-    def _dithered(self, roster: Roster, frozen: Frozen, update: TensorFile) -> Tree | None:
+    def _dithered(self, roster: Roster, frozen: Frozen, update: TensorFile, stride: float | None) -> Tree | None:
         """Return the update, dithered if its weighted sum could be taken apart; None if its model is lost."""
         if roster.has_equal_weights or self._config.noise is not None:
             return update
@@ -154,7 +173,7 @@ class Masker(Layer):
             return None
         exponents = {scale.name: each for scale, each in zip(roster.scales, frozen.exponents, strict=True)}
         # The update is the seed: the server does not know it, and a run stays reproducible.
-        noisy = dithered(update, base, exponents, derived(bytes.fromhex(update.digest), b"dither"))
+        noisy = dithered(update, base, exponents, derived(bytes.fromhex(update.digest), b"dither"), stride)
         # All names of a tied tensor get the same dither: they stay equal, and averaging them removes none of it.
         return ties.copied(noisy, ties.confirmed(update, ties.marked(update.layout)))
 
