@@ -21,8 +21,13 @@ _SECRET_NAME = re.compile(
 )
 _BOOLEAN = re.compile("true|false|yes|no|on|off|none", re.IGNORECASE)
 _NUMBER = re.compile(r"[-+]?(?P<whole>0|[1-9][0-9]*|(?=\.[0-9]))(\.[0-9]*)?(e[-+]?[0-9]{1,2})?", re.IGNORECASE)
-_MOST_DIGITS = 6  # before the point and any trailing zeros; a longer number may be an ID or a key
-_SEED_DIGITS = 10
+_PIN_DIGITS = 4  # an integer of this length may be a PIN, an ID or a key
+_ROUND_DIGITS = 2  # before the trailing zeros of a number such as 1500
+_QUANTITY_DIGITS = 10
+_QUANTITY_NAME = re.compile(
+    r"^(n|num|max|min) |(^| )(seed|random state|steps?|epochs?|iters?|iterations|size|dims?|len|length|width|hidden"
+    r"|layers|batch|tokens|samples|examples|rows|features|classes|warmup|interval|every|timeout)( |$)"
+)
 # Longer options with one dash may hold their value, as in -pWinter2026.
 _OPTION = re.compile(r"--[a-z][a-z0-9_.-]{0,63}|-[a-zA-Z]|-lr|--")
 _ASSIGNED_NAME = re.compile(r"\+{0,2}[a-z][a-z_]*(\.[a-z][a-z0-9_]*)*")  # as in Hydra's model.lr=0.1
@@ -47,14 +52,26 @@ class FreeValue:
 
     @property
     def is_harmless(self) -> bool:
-        """Whether it is a boolean, or one or several short numbers under a name that announces no secret."""
+        """Whether it is a boolean, or one or several numbers that cannot be a PIN, under a name that announces no secret."""
         text = str(self.value)
         if _BOOLEAN.fullmatch(text):
             return True
-        most_digits = _SEED_DIGITS if "seed" in self.name.lower() else _MOST_DIGITS
-        numbers = (_NUMBER.fullmatch(item.strip()) for item in text.strip("[]()").split(","))
-        are_short = all(found and len(found["whole"].rstrip("0")) <= most_digits for found in numbers)
-        return are_short and not self.has_secret_name
+        items = text.strip("[]()").split(",")
+        return all(_is_plain_number(item.strip(), self.name) for item in items) and not self.has_secret_name
+
+
+def _is_plain_number(text: str, name: str) -> bool:
+    """Return whether a text is a short or round number, a power of two, or a count whose name says so."""
+    found = _NUMBER.fullmatch(text)
+    if found is None:
+        return False
+    whole = found["whole"]
+    if len(whole) < _PIN_DIGITS or len(whole.rstrip("0")) <= _ROUND_DIGITS:
+        return True
+    if len(whole) > _QUANTITY_DIGITS:
+        return False
+    words = " ".join(re.findall("[A-Z]?[a-z]+|[A-Z]+", name)).lower()
+    return int(whole).bit_count() == 1 or _QUANTITY_NAME.search(words) is not None
 
 
 def list_free_values(spec: JobSpec) -> dict[str, FreeValue]:
@@ -105,7 +122,7 @@ def _list_options(path: str, name: str, value: Any) -> Iterator[FreeValue]:
 
 def find_varied(spec: JobSpec, series: Sequence[Mapping[str, FreeValue]]) -> list[str]:
     """Return the paths of the text in a job that another one replaces. series: the free values of each job."""
-    own = [each for each in list_free_values(spec).values() if not each.is_harmless]
+    own = [each for each in list_free_values(spec).values() if not (each.is_harmless or each.has_secret_name)]
     return [each.path for each in own if any(_is_replaced(each, other) for other in series)]
 
 

@@ -25,6 +25,7 @@ _OF_JOB = ("workflow", "trainer", "model", "privacy")
 _OF_SITE = ("required", "data", "dataVersion", "examples", "args", "env")
 _PROGRAM = re.compile(r"python[0-9.]*|torchrun|accelerate|Rscript|julia|bash|sh|fedjob|[\w/-]{1,60}\.(py|R|jl|sh)")
 _QUOTED = re.compile(r"""['"].*['"]""", re.DOTALL)
+_NUMERIC_ARGUMENT = re.compile(r"((?P<name>\w+)\s*=\s*)?(?<![\w.])(?P<value>[0-9][\w.]*([-+][0-9]+)?)")
 
 
 def parameters(job: FederatedJob) -> dict[str, Parameters]:
@@ -47,8 +48,18 @@ def _find_hidden(spec: JobSpec) -> dict[str, str]:
     hidden = {each.path: each.prefix + HIDDEN for each in values if not _is_shown(each, listed)}
     initial = spec.model.initial
     if initial and initial.object and "model.initial.object" not in listed:
-        hidden["model.initial.object"] = _QUOTED.sub(HIDDEN, initial.object)
+        hidden["model.initial.object"] = _hide_arguments(initial.object)
     return hidden
+
+
+def _hide_arguments(call: str) -> str:
+    """Return a call, such as `net:Net(3, url='…')`, without its text and without numbers that may be secrets."""
+
+    def hide(found: re.Match[str]) -> str:
+        value = FreeValue("", found["name"] or "", found["value"])
+        return found[0] if value.is_harmless else found[0].removesuffix(value.value) + HIDDEN
+
+    return _NUMERIC_ARGUMENT.sub(hide, _QUOTED.sub(HIDDEN, call))
 
 
 def _is_shown(value: FreeValue, listed: Sequence[str]) -> bool:
