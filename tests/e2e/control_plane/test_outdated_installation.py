@@ -172,7 +172,7 @@ def test_a_command_names_the_field_that_the_crds_lack_and_changes_nothing(own_pl
         assert f"{field}: the cluster's CRDs are older than fedjob {__version__}" in said
         assert STEP in said
 
-    fails_for("spec.submitter", "submit", "job.yaml")
+    fails_for("spec.accept", "submit", "job.yaml")
     assert not admin.list(names.FEDERATED_JOB)
 
     now = "2030-01-01T00:00:00Z"

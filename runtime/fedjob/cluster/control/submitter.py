@@ -10,6 +10,7 @@ from ...jobfile import JobFileError, defaults, validate
 from ...trust.policy.assignment import requested
 from ..access.identity import look_up_user
 from ..client import APPLY, FIELD_MANAGER, Connection
+from ..errors import ApiFailure
 from ..events import notify
 from ..jobs import Raw
 
@@ -21,6 +22,8 @@ async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | N
     """
     spec = {key: value for key, value in document["spec"].items() if key != "submitter"}
     unnamed = {**document, "spec": spec}
+    if before is None:
+        await _require_checking_hub(cluster, unnamed)
     if (user := await _whoami(cluster)) is None:
         return await _apply(cluster, unnamed)
     named: dict[str, Any] = {**document, "spec": {**spec, "submitter": user}}
@@ -34,6 +37,16 @@ async def apply_as_submitter(cluster: Connection, document: Raw, before: Raw | N
     if before is None and status != 201 and not _asks_the_same(job, document):  # another user was faster
         return await _without_name(cluster, unnamed)
     return status, job
+
+
+async def _require_checking_hub(cluster: Connection, document: Raw) -> None:
+    """Raise ApiFailure unless the hub knows spec.accept. An older one would run a new job without today's defaults and checks."""
+    probe = {**document, "spec": {"accept": [], **document["spec"]}}
+    try:
+        await _apply(cluster, probe, ("dryRun", "All"))
+    except ApiFailure as e:
+        if e.unknown_field:  # the real request reports any other failure
+            raise
 
 
 async def preview(cluster: Connection, document: Raw, before: Raw) -> Raw:
