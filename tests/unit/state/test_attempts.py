@@ -10,10 +10,12 @@ import pytest
 
 from fedjob import api
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, ServerConfig
+from fedjob.api.result import JobResult
 from fedjob.errors import JobFailed
 from fedjob.jobfile import validate
 from fedjob.server import earlier_rounds
 from fedjob.server.state import attempts
+from fedjob.server.state.job_record import JobRecord
 from fedjob.server.state.journal import Journal
 
 
@@ -46,6 +48,56 @@ def test_a_round_whose_secure_sum_is_being_opened_keeps_its_sites_and_results(tm
         begin(tmp_path, 2, "abd", **masked)
     begin(tmp_path, 3, "abc", **masked, trainer={"command": ["mended"]})
     assert folder.exists()
+
+
+def fail(folder: Path, attempt: int, reason: str, *asked: str) -> Path:
+    """End an attempt whose first round has asked for some tasks; return that round's directory."""
+    with contextlib.closing(Journal(folder / "round-000000")) as journal:
+        for kind in asked:
+            journal.append("asked", ask=[kind, 0])
+    JobRecord(folder, attempt).conclude(JobResult("Failed", reason, ""), "")
+    return folder / "round-000000"
+
+
+def test_a_rejected_attempt_does_not_hide_the_defect_of_the_one_before(tmp_path: Path) -> None:
+    begin(tmp_path, 1, "ab", workflow={"rounds": 2})
+    folder = fail(tmp_path, 1, "InputsDiffer", "Train")
+    with pytest.raises(JobFailed, match="ChangeRefused"):
+        begin(tmp_path, 2, "ab", workflow={"type": "FedAvgM", "rounds": 2})
+    fail(tmp_path, 2, "ChangeRefused")
+    begin(tmp_path, 3, "ab", workflow={"rounds": 2})
+    assert not folder.exists()
+
+
+MASKED = {"workflow": {"rounds": 2}, "privacy": {"secureAggregation": "Masks"}}
+NOISED = {
+    "workflow": {"rounds": 2},
+    "model": {"initial": {"path": "model.safetensors"}},
+    "privacy": {"differential": {"unit": "Site", "epsilon": 2, "clip": 1}},
+}
+
+
+@pytest.mark.parametrize(("spec", "asked"), [(MASKED, ("Train", "Mask", "Open")), (NOISED, ("Train",))])
+def test_defective_updates_that_sites_cannot_replace_count_only_if_accepted(
+    tmp_path: Path, spec: dict[str, Any], asked: tuple[str, ...]
+) -> None:
+    begin(tmp_path, 1, "abc", **spec)
+    fail(tmp_path, 1, "InputsDiffer", *asked)
+    for attempt in (2, 3):
+        with pytest.raises(JobFailed, match="round 1 have the defect InputsDiffer; accept it, or start a new job"):
+            begin(tmp_path, attempt, "abc", **spec, trainer={"command": ["mended"]})
+        fail(tmp_path, attempt, "ChangeRefused")
+    begin(tmp_path, 4, "abc", **spec, accept=[{"reason": "InputsDiffer"}])
+
+
+@pytest.mark.parametrize(("spec", "asked"), [(MASKED, ("Train", "Mask")), (NOISED, ("Evaluate",))])
+def test_a_protected_round_with_a_defect_starts_again_if_nothing_is_released(
+    tmp_path: Path, spec: dict[str, Any], asked: tuple[str, ...]
+) -> None:
+    begin(tmp_path, 1, "abc", **spec)
+    folder = fail(tmp_path, 1, "InputsDiffer", *asked)
+    begin(tmp_path, 2, "abc", **spec)
+    assert not folder.exists()
 
 
 def test_a_masked_regression_keeps_its_sites_once_one_has_answered_a_sum(tmp_path: Path) -> None:

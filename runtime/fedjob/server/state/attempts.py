@@ -10,7 +10,7 @@ import contextlib
 import json
 import logging
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
 from ...jobfile import site_state
 from ...jobfile.changes import Change, Repeats, changes, explain_refusals, repeated
+from ...model.task_kinds import TRAIN
 from ...privacy import attempt_settings
 from ...privacy.secure_aggregation.settings import masking_of
 from ...privacy.secure_aggregation.tasks import OPEN, SECOND_SUM
@@ -35,6 +36,8 @@ from .warnings import WARNINGS_FILE, Warnings
 
 FILE = "attempt.json"
 _CHECKPOINT = "checkpoint"
+# Only the server finds these, after the updates have arrived. A site holds back an update in which it finds a defect.
+_DEFECTS_OF_UPDATES = ("InputsDiffer", "NegativeVariance", "BuffersClipped")
 log = logging.getLogger(__name__)
 
 
@@ -44,6 +47,7 @@ class Attempt:
 
     began_again: it or an earlier one has discarded completed rounds. scripts: see `begin`.
     earlier_privacy: the settings of the rounds that began before it; None if they were not recorded.
+    defect: the reason of the one on which it has failed, once a later attempt has read that.
     """
 
     number: int
@@ -52,6 +56,7 @@ class Attempt:
     began_again: bool = False
     scripts: str = ""
     earlier_privacy: attempt_settings.Settings | None = None
+    defect: str = ""
 
 
 def read(state: Path) -> Attempt | None:
@@ -61,7 +66,8 @@ def read(state: Path) -> Attempt | None:
         job = FederatedJob.model_validate(saved["job"])
         code, scripts = str(saved["workflowCode"]), str(saved["scripts"])
         earlier = attempt_settings.parse(saved["earlierPrivacy"]) if "earlierPrivacy" in saved else None
-        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts, earlier)
+        defect = str(saved.get("defect", ""))
+        return Attempt(int(saved["attempt"]), job, code, bool(saved["beganAgain"]), scripts, earlier, defect)
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as e:
@@ -75,6 +81,8 @@ def write(state: Path, attempt: Attempt) -> None:
     saved = {"attempt": attempt.number, "job": job, "workflowCode": attempt.workflow_code, "scripts": attempt.scripts}
     if attempt.earlier_privacy is not None:
         saved["earlierPrivacy"] = {field: sorted(values) for field, values in attempt.earlier_privacy.items()}
+    if attempt.defect:
+        saved["defect"] = attempt.defect
     try:
         remove_temporary(path)
         atomic_write(path, json.dumps({**saved, "beganAgain": attempt.began_again}).encode())
@@ -86,7 +94,7 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     """Discard what the last attempt has left and this one must not use; nothing if this one has begun already.
 
     scripts: digest of the code that a local run has beside its job file.
-    Raises JobFailed, having changed nothing, if the job cannot go on as it is; and OSError.
+    Raises JobFailed, having discarded nothing, if the job cannot go on as it is; and OSError.
     """
     last = read(config.state)
     what: Repeats = ""
@@ -95,8 +103,10 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     failed = _has_failed(config, last)
     earlier = _privacy_until_now(config, last)  # before an open round is discarded
     if last is not None:
+        last = _note_defect(config.state, last)
         what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
         _require_same_protections(config, last)
+        _require_replaceable_updates(config, last)
     elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
         what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
     if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
@@ -105,8 +115,8 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = "OpenRound"
     if what in ("", "LastTask") and _may_have_unusable_updates(config.job.spec, last, scripts):
         what = "OpenRound"
-    if what in ("", "LastTask") and _has_found_defect(config, last):
-        what = "OpenRound"
+    if what in ("", "LastTask") and last is not None and last.defect:
+        what = "OpenRound"  # any of its updates may have the defect
     if what:
         _repeat(config, what, last)
     if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
@@ -123,6 +133,32 @@ def _require_same_protections(config: ServerConfig, last: Attempt) -> None:
     weakenings = attempt_settings.find_weakenings(last.job.spec, spec)
     if unaccepted := [defect for defect in weakenings if not is_accepted(spec.accept, defect)]:
         raise explain(unaccepted, spec.accept)
+
+
+def _require_replaceable_updates(config: ServerConfig, last: Attempt) -> None:
+    """Raise JobFailed if the open round would count the updates in which the last attempt has found a defect."""
+    spec = config.job.spec
+    if last.defect not in _DEFECTS_OF_UPDATES or _tolerates_defect(last, spec):
+        return
+    folders = sorted(config.state.glob("round-*"))
+    records = _read_last_journal(folders)
+    if spec.privacy.differential is not None and _has_asked(records, TRAIN.name):
+        why = "sites send the same noised updates again, because new ones would cost epsilon"
+    elif spec.privacy.masks and _has_asked(records, OPEN.name):
+        why = f"sites open only one secure sum a round. {SECOND_SUM}"
+    else:
+        return
+    found = f"the updates of {round_text(_number(folders[-1]))} have the defect {last.defect}"
+    raise JobFailed("ChangeRefused", f"{found}; accept it, or start a new job: {why}")
+
+
+def _tolerates_defect(last: Attempt, spec: JobSpec) -> bool:
+    """Return whether a job has changed so that the same updates may pass."""
+    before = last.job.spec
+    added = set(spec.accept or ()).difference(before.accept or ())
+    has_other_step = spec.workflow.model_dump()["options"] != before.workflow.model_dump()["options"]
+    is_cured_at_server = last.defect == "NegativeVariance" and has_other_step
+    return is_cured_at_server or any(entry.reason == last.defect for entry in added)
 
 
 def _may_have_unusable_updates(spec: JobSpec, last: Attempt | None, scripts: str) -> bool:
@@ -175,14 +211,16 @@ def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:
         warnings.save()
 
 
-def _has_found_defect(config: ServerConfig, last: Attempt | None) -> bool:
-    """Return whether the last attempt has failed on a defect, which any update of its open round may have."""
-    if last is None or not config.job.spec.workflow.traits.starts_from_model:
-        return False
+def _note_defect(state: Path, last: Attempt) -> Attempt:
+    """Record the defect on which a model's training has failed, because a rejected attempt replaces the job's result."""
+    end = None
     with contextlib.suppress(StateError):  # the server reports it
-        end = JobRecord(config.state, last.number).result("")
-        return end is not None and end.reason in KINDS
-    return False
+        end = JobRecord(state, last.number).result("")
+    if end is None or end.reason not in KINDS or not last.job.spec.workflow.traits.starts_from_model:
+        return last
+    noted = replace(last, defect=end.reason)
+    write(state, noted)
+    return noted
 
 
 def _has_failed(config: ServerConfig, last: Attempt | None) -> bool:
@@ -252,7 +290,7 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
     such a round instead.
     """
     records = _read_last_journal(folders)
-    if not any(record.get("ask", [""])[0] == OPEN.name for record in records):
+    if not _has_asked(records, OPEN.name):
         return False
     now = {site.name for site in config.job.spec.training_sites}
     journalled = {record["site"] for record in records if "site" in record}
@@ -267,6 +305,10 @@ def _is_being_opened(config: ServerConfig, folders: list[Path], last: Attempt | 
         raise JobFailed("ChangeRefused", f"{text.format(why)} first. {SECOND_SUM}")
     opened_round.note(config.state, number)
     return False
+
+
+def _has_asked(records: list[dict[str, Any]], kind: str) -> bool:
+    return any(record.get("ask", [""])[0] == kind for record in records)
 
 
 def _roster_settings(spec: JobSpec) -> tuple[object, ...]:
