@@ -69,7 +69,7 @@ _STUCK: Final = f"oldSelf.status.?state.orValue('') in {_UNPLACED}"
 _SERVER_STUCK: Final = f"{_STUCK} && !oldSelf.status.?server.?ready.orValue(false)"
 _ENDED_MESSAGE: Final = (
     "spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may "
-    "name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except "
+    "name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except "
     "server.storage.size) are fixed"
 )
 
@@ -489,11 +489,11 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         *_TREE_CHANGES,
         _fixed(
             f"!({_PAUSED})",
-            f"{_same('workflow', 'privacy', 'study', *_SCRIPT, 'server.summation', 'server.exposure')}"
+            f"{_same('workflow', 'privacy', 'accept', 'study', *_SCRIPT, 'server.summation', 'server.exposure')}"
             f" && (!({_ENDED}) && {_STUCK} || {_same('trainer.resources', 'scheduling')})"
             f" && (!({_ENDED}) && {_SERVER_STUCK} || {_same('server.resources', 'server.scheduling')})",
-            "spec: study, workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be "
-            "changed while the job is paused; set suspend to true first",
+            "spec: study, workflow, privacy, accept, trainer, scheduling and server (except server.storage.size) can "
+            "only be changed while the job is paused; set suspend to true first",
         ),
     ),
     "spec": (

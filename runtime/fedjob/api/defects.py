@@ -14,10 +14,11 @@ from .globs import fits_name
 from .v1alpha1.defects import KINDS, Acceptance
 
 MOST_NAMES: Final = 8
-"""A failure proposes an entry of `spec.accept` for each of so many names, and one entry for all if there are more."""
+"""A failure proposes an entry of `spec.accept` for each of so many names or sites, and one entry for all if there are more."""
 
 _CAUSE_BYTES = 600  # leaves room for the remedy and the entries in a job's status
 _NAME_CHARACTERS = 128
+_GLOB_CHARACTER = re.compile(r"[*?\[]")
 _PLAIN_SCALAR = re.compile(r"(?!(y|n|yes|no|on|off|true|false|null)$)[a-z][\w.-]*", re.IGNORECASE | re.ASCII)
 
 
@@ -51,6 +52,15 @@ def is_accepted(accept: Sequence[Acceptance] | None, defect: Defect) -> bool:
     return find_unaccepted(accept, defect) is None
 
 
+def includes(wide: Acceptance, narrow: Acceptance) -> bool:
+    """Return whether an entry evidently accepts all that another one does."""
+    is_one_tensor = narrow.tensor is not None and set(narrow.tensor).isdisjoint("*?[")
+    matches_tensor = is_one_tensor and _covers(wide, str(narrow.tensor))
+    has_tensors = wide.tensor in (None, narrow.tensor) or matches_tensor
+    has_columns = wide.column in (None, narrow.column)
+    return wide.reason == narrow.reason and wide.site in (None, narrow.site) and has_columns and has_tensors
+
+
 def _covers(entry: Acceptance, name: str) -> bool:
     return name == entry.column or (entry.tensor is not None and fits_name(entry.tensor, name))
 
@@ -64,6 +74,8 @@ def explain(defects: Sequence[Defect], accept: Sequence[Acceptance] | None) -> J
 
     if sum(len(defect.names) for defect in defects) > MOST_NAMES:
         defects = [replace(defect, names=()) for defect in defects]
+    if len({defect.site for defect in defects}) > MOST_NAMES:
+        defects = [replace(defect, site="") for defect in defects]
     entries = dict.fromkeys(_write_entry(entry) for defect in defects for entry in _propose_entries(defect))
     listed = ", ".join(entries)
     edit = f"add to spec.accept: {listed}" if accept else f"add to spec: accept: [{listed}]"
@@ -90,7 +102,7 @@ def _propose_entries(defect: Defect) -> list[dict[str, str]]:
         return [entry]
     if subject == "column":
         return [entry | {subject: name} for name in defect.names]
-    return [entry | {subject: name.replace("[", "[[]")} for name in defect.names]  # a bracket would start a glob's set
+    return [entry | {subject: _GLOB_CHARACTER.sub(r"[\g<0>]", name)} for name in defect.names]
 
 
 def _can_be_listed(name: str) -> bool:

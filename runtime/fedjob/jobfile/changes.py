@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from ..api import FederatedJob, JobSpec, Workflow
+from ..api.defects import includes
 from ..api.v1alpha1.privacy import collusion
 from . import added_rounds
 from .changed_fields import Versions, show_value
@@ -71,8 +72,8 @@ def changes(
     new = after.spec
     versions = Versions.of(before, after)
     found = [_describe(field, versions, completed_rounds) for field in versions.changed_fields()]
-    if completed_rounds and (new.workflow.traits.has_model or new.privacy.masks):  # else all is computed again
-        found += _find_withdrawn_acceptances(old, new)
+    if new.workflow.traits.has_model or new.privacy.masks:  # else all is computed again
+        found += _find_withdrawn_acceptances(old, new, completed_rounds)
     same_workflow = old.workflow.type == new.workflow.type
     if same_workflow and not new.workflow.traits.has_model:
         found += _find_reordered_columns(versions)
@@ -145,12 +146,17 @@ def _describe_rounds(change: Change, rounds: int, completed: int) -> Change:
     return replace(change, effect=f"{completed} are complete, {rounds - completed} are left")
 
 
-def _find_withdrawn_acceptances(before: JobSpec, after: JobSpec) -> Iterator[Change]:
-    """Refuse to drop an entry of spec.accept, since the report and the model card would then hide it."""
+def _find_withdrawn_acceptances(before: JobSpec, after: JobSpec, completed_rounds: int) -> Iterator[Change]:
+    """Refuse to drop an entry of spec.accept while results remain, since the report would then hide their defect."""
+    is_protected = before.privacy.masks or before.privacy.differential is not None
+    keeps_open_round = is_protected and before.workflow.traits.has_model
     for entry in before.accept or ():
-        if entry not in (after.accept or ()):
-            why = "completed rounds may have this defect, so keep the entry, or start a new run"
-            yield Change("spec.accept", str(entry), "none", why, refused=True)
+        if any(includes(kept, entry) for kept in after.accept or ()):
+            continue
+        change = Change("spec.accept", str(entry), "none", "an unfinished round starts again", repeats="OpenRound")
+        if completed_rounds or keeps_open_round:
+            change = _refuse(change, "earlier results may have this defect, so keep the entry, or start a new run")
+        yield change
 
 
 def _find_reordered_columns(versions: Versions) -> Iterator[Change]:

@@ -341,6 +341,11 @@ def test_a_private_script_fails_a_job_without_noise() -> None:
         Job(privacy=Privacy()).update()
 
 
+def test_a_dataset_that_is_too_large_for_delta_fails_whatever_the_job_declares() -> None:
+    with pytest.raises(fedjob.JobFailed, match="DeltaTooLarge"):
+        Job(privacy=privacy(delta=0.01)).update(dataset=records(100))
+
+
 # --------------------------------------------------------------------------------------------- scripts that are not
 
 

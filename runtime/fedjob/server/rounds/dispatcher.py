@@ -10,6 +10,7 @@ from functools import partial
 from typing import TypeVar, cast
 
 from ...api.result import Absence, JobResult
+from ...api.v1alpha1.defects import KINDS
 from ...model.receipt import Receipt
 from ...model.task_kinds import TaskKind
 from ...transport.objects import enclosed
@@ -218,8 +219,15 @@ def _notice(what: TaskState | Revoke | JobResult, why: Absence) -> wire.Downward
     if isinstance(what, Revoke):
         return wire.Downward(revoked=wire.Revoked(sites=sorted(what.sites)))
     if isinstance(what, JobResult):
-        return wire.Downward(end=wire.End(state=what.state, reason=what.reason, message=what.message))
+        return wire.Downward(end=wire.End(state=what.state, reason=what.reason, message=_describe_end(what)))
     return wire.Downward(cancel=wire.Cancel(key=wire_key(what.key), reason=why.reason, message=why.message))
+
+
+def _describe_end(result: JobResult) -> str:
+    """Return the end of a job for its sites. The text of a defect can quote another site's columns, values or counts."""
+    if result.reason not in KINDS:
+        return result.message
+    return f"{KINDS[result.reason].meaning} The job's status has the details"
 
 
 def _closing_notice(key: TaskKey, shortfall: Absence | None) -> wire.Downward:

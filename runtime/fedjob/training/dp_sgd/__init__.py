@@ -22,6 +22,7 @@ from . import arguments, repeats
 
 log = logging.getLogger("fedjob")
 _PLAIN = "the script calls fedjob.private, but the job has no spec.privacy.differential, so it would add no noise"
+_LARGE_DELTA = "delta is {:g}, which allows publishing a record, because the dataset has more than the declared {:,}"
 _SPLIT = (
     "the dataset is a Subset; epsilon holds if its split depends on each record alone, as with a hash of the record's "
     "ID, but not after random_split with a seed. fedjob cannot check this"
@@ -59,6 +60,8 @@ def private(
     if not isinstance(steps := client.private_training, Steps):
         client.train_privately(steps := Steps(client.config, client.report_defect))
         _mind_size(len(dataset), noise)
+        if noise.examples < 1 / noise.delta <= len(dataset):  # the hub has judged the declared number
+            client.report_defect(Defect("DeltaTooLarge", _LARGE_DELTA.format(noise.delta, noise.examples)))
         if isinstance(dataset, Subset):
             log.info(_SPLIT)
     survey = steps.surveyor.examine(dataset, options)

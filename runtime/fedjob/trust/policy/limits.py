@@ -100,9 +100,19 @@ def _check_threshold(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[
 
 def _check_acceptances(most: ExchangeLimits, assignment: SiteJobSpec) -> Iterator[Objection]:
     weakening = {entry.reason for entry in assignment.accept or () if entry.kind.weakens_protection}
+    if _has_large_delta(assignment):  # the hub may be too old to ask for the entry, or dishonest
+        weakening.add("DeltaTooLarge")
     for reason in sorted(weakening.difference(most.accept or ())):
         what = f"accept: {reason} weakens a protection, ask this site's administrator to allow it"
         yield by_limit("limits.exchange.accept", what)
+
+
+def _has_large_delta(assignment: SiteJobSpec) -> bool:
+    """Return whether δ allows publishing one of the site's records. A started job may keep the model's default."""
+    asked = assignment.privacy.differential
+    if asked is None or asked.unit != "Record" or not assignment.examples:
+        return False
+    return asked.delta >= 1 / assignment.examples and asked.delta != type(asked).model_fields["delta"].default
 
 
 def _unpinned(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
