@@ -12,6 +12,7 @@ from ..api.v1alpha1.workflows.shared import BufferOptions
 from ..errors import JobFailed
 from ..model import ParamsType
 from ..model.description import listed
+from ..privacy.secure_aggregation.tasks import FROZEN
 from ..telemetry.records import Clipped, RoundRecord
 from ..tensors import model_buffers
 from ..tensors.conversion import widened
@@ -48,14 +49,16 @@ def check_round(job: Coordinator, spec: JobSpec, model: Tree | None, record: Rou
 
 
 def _check_variances(job: Coordinator, model: Tree) -> None:
-    updates = job.tasks.results_of(lambda kind: kind.trains)
-    if not (updates := [update for update in updates if "params" in update.parts]):
+    results = job.tasks.results_of(lambda kind: kind.trains)
+    updates = [update for update in results if "params" in update.parts]
+    is_masked = any(FROZEN in update.parts for update in results)  # then only the model itself can be checked
+    if not (updates or is_masked):
         return
     buffers, variances = model_buffers.floats(model.layout), model_buffers.variances(model.layout)
     for spec in model.layout.specs:
         if spec.name in variances:
             _check_variance(job, model, spec, updates)
-        elif spec.name not in buffers and model_buffers.may_be_variance(model.layout, spec):
+        elif updates and spec.name not in buffers and model_buffers.may_be_variance(model.layout, spec):
             _check_suspect(job, model, spec, updates)
 
 
@@ -68,7 +71,7 @@ def _check_variance(job: Coordinator, model: Tree, spec: TensorSpec, updates: li
             unexplained &= sent > 0
             if update.base is not None:  # a model that has not moved is no new fault
                 unexplained &= _read(update.base, spec, at) > 0
-        if unexplained.any():
+        if updates and unexplained.any():
             what = f"the workflow has made the variance {spec.name!r} {made[unexplained].min():.3g}"
             raise JobFailed(
                 "OutOfRange", f"{what}, though all sites sent positive ones; average buffers, without a step"

@@ -163,6 +163,14 @@ def test_buffers_keep_each_channel_and_integers_and_constants_stay():
     assert not masked.warnings
 
 
+def test_a_negative_variance_fails_the_job_as_it_does_without_masks():
+    def train(model):
+        return FLModel(params={"bn.running_var": -model.params["bn.running_var"]})
+
+    with pytest.raises(JobFailed, match="NegativeVariance"):
+        testing.run(FedAvg(rounds=1), {"bn.running_var": np.ones(2)}, dict.fromkeys("abc", train), privacy=MASKS)
+
+
 def test_16_bits_with_equal_weights_need_no_dither():
     masked, plain = both({"w": np.zeros(8, ml_dtypes.bfloat16)}, noisy, weight=lambda _: 5)
     assert masked.file == plain.file
