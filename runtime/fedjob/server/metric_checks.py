@@ -9,7 +9,7 @@ from .job_run import JobRun
 
 def check_round(run: JobRun, record: RoundRecord) -> None:
     """Raise JobFailed if the open round shows that such a metric is not going to come."""
-    if record.kind != "Train":
+    if record.kind != "Train" or run.protections.may_repeat_results(record.round):
         return
     for metric in _list_unscored(run):
         run.coordinator.require_accepted(*unreported_metrics.check_round(run.spec, metric, record))

@@ -5,8 +5,10 @@ The loop calls these steps for every job, and each does nothing for a job withou
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
+from pathlib import Path
 
 from ..api.config import ServerConfig
 from ..privacy import attempt_settings
@@ -14,6 +16,7 @@ from ..privacy.differential_privacy.server import spent_epsilon
 from ..privacy.secure_aggregation.server import participant_sets
 from ..privacy.secure_aggregation.server.summing import Settings, secured
 from ..privacy.secure_aggregation.settings import masking_of
+from ..telemetry.records import HISTORY_FILE, read_history
 from ..tensors.tree import Tree
 from ..workflows.algorithm import AnyAlgorithm
 from .rounds.coordinator import Coordinator
@@ -35,8 +38,13 @@ def protect_algorithm(algorithm: AnyAlgorithm, config: ServerConfig) -> AnyAlgor
         wire_dtype=spec.model.exchange.dtype,
         noised=spec.privacy.differential is not None,
         opened_round=opened_round.read(config.state),
+        read_first_shares=cache(partial(_read_first_shares, config.run / HISTORY_FILE)),
     )
     return secured(algorithm, settings)
+
+
+def _read_first_shares(history: Path) -> Mapping[str, float]:
+    return next((record.details.weights for record in read_history(history)), {})
 
 
 class Protections:
@@ -47,12 +55,17 @@ class Protections:
         self._spec = config.job.spec
         self._coordinator = coordinator
         self._progress = progress
+        self._resumed_round: int | None = None
 
     @property
     def forbid_repeated_rounds(self) -> bool:
         """Whether not even a power cut may repeat a round: sites open only one sum in each, and noise costs ε."""
         privacy = self._spec.privacy
         return bool(privacy.masks or privacy.differential)
+
+    def may_repeat_results(self, number: int) -> bool:
+        """Return whether a round may have results of an earlier attempt's script, which its sites cannot replace."""
+        return self.forbid_repeated_rounds and self._config.attempt > 1 and number == self._resumed_round
 
     def load_earlier_attempts(self) -> None:
         """Put into the job's progress the ε that earlier processes have spent, and the settings of earlier attempts."""
@@ -63,6 +76,7 @@ class Protections:
 
     def resume_from(self, number: int) -> None:
         """Warn of what earlier rounds may reveal, and record the next round before any site trains in it."""
+        self._resumed_round = number
         self.check_participants()
         if spent := self._progress.spent:
             self._coordinator.retry_while_disk_full(partial(spent.go_on_from, number, self._config.state))

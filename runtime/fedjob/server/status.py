@@ -128,7 +128,7 @@ class JobProgress:
         self.unscored = record.missing if record.kind == "Evaluate" else ()
         self.missing_cells = sum(not cell.metrics for cell in record.details.matrix)
         if record.kind == "Train":
-            self.participant_sets.add(record.round, record.contributors, record.details.weights)
+            self.participant_sets.add(record.round, record.contributors)
             self.round_seconds.append(record.seconds)
             self.rankings = [ranking.after(record) for ranking in self.rankings]
             self.contributors = len(record.contributors)

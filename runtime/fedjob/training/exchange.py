@@ -146,6 +146,8 @@ class ModelExchange:
         assert self._received is not None
         self._proximal.detach()
         self._received.correction.steps = steps
+        if self.state is not None and self.client.config.masking is not None:
+            examples = self.state["examples"]  # a short batch would change the weighting, which weakens the masks
         own, (changed, added) = self._named(module), self._beside(module, self._received.params)
         staying = [*weights.excluded(module, self.client.config.include), *changed]
         local = {name: self._to_keep(own[name]) for name in staying}

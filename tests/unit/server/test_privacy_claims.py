@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import Exchange, FedAvg, FederatedJob, Privacy
+from fedjob.api import Acceptance, Exchange, FedAvg, FederatedJob, Privacy
 from fedjob.local.simulation.network import Network
 from fedjob.local.simulation.script import answering, run_script
 from fedjob.local.simulation.site import Site
@@ -21,7 +21,7 @@ from fedjob.server.status import status
 from fedjob.telemetry import privacy
 from fedjob.testing import Faults
 from fedjob_operator.resources import final_report
-from harness.masking import MASKS, MODEL
+from harness.masking import MASKS, MODEL, Observer
 from harness.noised import privacy as noise
 
 pytestmark = [pytest.mark.security, pytest.mark.integration]
@@ -44,10 +44,10 @@ def attempt(tmp_path, monkeypatch):
     runs, drive = [], runner.drive
     monkeypatch.setattr(runner, "drive", lambda run, sync: (runs.append(run), drive(run, sync))[1])
 
-    def run(rounds, settings, sites="abcd", accept=None):
+    def run(rounds, settings, sites="abcd", accept=None, script=train, **workflow):
         config = testing._server_config(tmp_path, FedAvg(rounds=rounds), MODEL, sites, (), Exchange(), settings)
         spec = {
-            "workflow": {"rounds": rounds},
+            "workflow": {"rounds": rounds, **workflow},
             "trainer": {"command": ["train"]},
             "sites": [{"name": site} for site in sites],
             "privacy": settings,
@@ -60,7 +60,7 @@ def attempt(tmp_path, monkeypatch):
         with closing(Network(Faults())) as network:
             for name in sites:
                 site = Site(testing._site_config(config, name), network, frozenset())
-                site.start(partial(run_script, answering(train), site, network, Counter()))
+                site.start(partial(run_script, answering(script), site, network, Counter()))
             testing._serve(config, network, testing._Rounds())
         return status(runs[-1].progress, runs[-1].coordinator)
 
@@ -154,15 +154,35 @@ def test_sums_over_different_sites_give_a_warning_without_noise(workflow, settin
     assert [cause in message for message in warned(result, "ParticipantsChanged")] == ([True] if cause else [])
 
 
-@pytest.mark.parametrize(("growing", "is_warned"), [("d", True), ("abcd", False), ("", False)])
-def test_sums_with_different_weights_give_a_warning(growing, is_warned):
+def test_a_corrected_metric_passes_although_the_opened_round_has_its_former_name(attempt):
+    def reporting(name):
+        return lambda model: FLModel(params=train(model).params, metrics={name: 1.0})
+
+    stopping = {"stopWhen": {"metric": "accuracy", "goal": "Maximize", "value": 2}}
+    with pytest.raises(JobFailed, match="MetricNotReported"):
+        attempt(2, MASKS, script=reporting("eval_accuracy"), **stopping)
+    assert attempt(2, MASKS, script=reporting("accuracy"), **stopping).progress.completed_rounds == 2
+
+
+def run_with_growing_sites(growing, **options):
     def train_on(site, model):
         examples = ord(site) * (model.current_round + 1 if site in growing else 1)
         return FLModel(params=train(model).params, meta={"num_examples": examples})
 
-    result = testing.run(FedAvg(rounds=2), MODEL, {site: partial(train_on, site) for site in "abcd"}, privacy=MASKS)
-    found = ["round 2 weights the sites differently" in message for message in warned(result, "ParticipantsChanged")]
-    assert found == ([True] if is_warned else [])
+    scripts = {site: partial(train_on, site) for site in "abcd"}
+    return testing.run(FedAvg(rounds=2), MODEL, scripts, privacy=MASKS, **options)
+
+
+def test_a_sum_with_other_weights_is_opened_only_if_the_job_accepts_that(monkeypatch):
+    observer = Observer().watch(monkeypatch)
+    with pytest.raises(JobFailed, match=r"WeightingChanged: round 2 would give d 40\.49% of the weight instead of 25"):
+        run_with_growing_sites("d")
+    assert list(observer.opened) == [0]
+    assert not run_with_growing_sites("d", accept=[Acceptance(reason="WeightingChanged")]).warnings
+
+
+def test_sites_that_grow_alike_keep_their_weighting():
+    assert not run_with_growing_sites("abcd").warnings
 
 
 def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeypatch):

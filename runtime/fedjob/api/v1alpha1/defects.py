@@ -94,6 +94,11 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "Upgrade fedjob in the training image, or set spec.workflow.options.weighting to Uniform.",
         weakens_protection=True,
     ),
+    "WeightingChanged": DefectKind(
+        "Secure sums weight the same sites differently, so their difference can reveal one site's update.",
+        "Send the same num_examples in every round, or start a new job with spec.workflow.options.weighting: Uniform.",
+        weakens_protection=True,
+    ),
     "ProbesSkipped": DefectKind(
         "The gradients of the records could not be checked for independence, so ε is unverified.",
         "Run on Linux, and move processes, connections and waits for other threads out of the batch loop.",
@@ -106,7 +111,7 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     ),
     "DeltaTooLarge": DefectKind(
         "δ is at least 1 / the number of records at a site, so the guarantee permits disclosing a whole record.",
-        "Remove spec.privacy.differential.delta from a new job, or lower it.",
+        "In a new job, state each site's examples and remove spec.privacy.differential.delta, or lower it.",
         weakens_protection=True,
     ),
     "PrivacyChanged": DefectKind(

@@ -9,6 +9,7 @@ import math
 from collections.abc import Iterable, Mapping
 
 from ....api import JobSpec
+from ....api.defects import Defect
 from ....base.text.formatting import names_text
 from ....workflows.sampling import sample
 
@@ -20,30 +21,23 @@ _RISK = (
 
 
 class ParticipantSets:
-    """Finds the first round whose sites, or their weights, differ from those of the first round.
+    """Finds the first round whose sites differ from those of the first round.
 
-    change: that round and how it differs, in words; "" while there is none. remedy: how to avoid such a change.
+    change: that round and how it differs, in words; "" while there is none.
     """
 
     def __init__(self) -> None:
         self._first: frozenset[str] | None = None
-        self._first_weights: Mapping[str, float] = {}
-        self.change = self.remedy = ""
+        self.change = ""
 
-    def add(self, number: int, sites: Iterable[str], weights: Mapping[str, float]) -> None:
-        """Follow a training round. sites: whose updates its sum has. weights: their shares in it, if known."""
+    def add(self, number: int, sites: Iterable[str]) -> None:
+        """Follow a training round. sites: whose updates its sum has."""
         present = frozenset(sites)
         if self._first is None:
-            self._first, self._first_weights = present, weights
-        if self.change:
-            return
-        if present != self._first:
+            self._first = present
+        if present != self._first and not self.change:
             difference = _describe_difference(self._first, present)
             self.change = f"round {number + 1} has different sites than earlier rounds ({difference})"
-            self.remedy = "keep the same sites and set spec.workflow.quorum to their number"
-        elif _weights_differ(self._first_weights, weights):
-            self.change = f"round {number + 1} weights the sites differently than earlier rounds"
-            self.remedy = "send the same num_examples in every round"
 
 
 def _describe_difference(first: frozenset[str], present: frozenset[str]) -> str:
@@ -55,9 +49,16 @@ def _describe_difference(first: frozenset[str], present: frozenset[str]) -> str:
     return "; ".join(differences)
 
 
-def _weights_differ(first: Mapping[str, float], present: Mapping[str, float]) -> bool:
-    both = first.keys() & present.keys()
-    return any(not math.isclose(first[site], present[site], rel_tol=_SAME_WEIGHT) for site in both)
+def find_changed_weighting(number: int, first: Mapping[str, float], present: Mapping[str, float]) -> list[Defect]:
+    """Return a defect if a round gives the sites of the first round other shares of its sum."""
+    if first.keys() != present.keys():
+        return []
+    changed = [site for site in present if not math.isclose(first[site], present[site], rel_tol=_SAME_WEIGHT)]
+    if not changed:
+        return []
+    site = max(changed, key=lambda site: abs(present[site] - first[site]))
+    cause = f"round {number + 1} would give {site} {present[site]:.2%} of the weight instead of {first[site]:.2%}"
+    return [Defect("WeightingChanged", f"{cause}, {_RISK}")]
 
 
 def subtraction_warning(spec: JobSpec, sets: ParticipantSets) -> str:
@@ -68,7 +69,8 @@ def subtraction_warning(spec: JobSpec, sets: ParticipantSets) -> str:
         cause = "spec.workflow.clientsPerRound samples different sites in different rounds"
         return f"{cause}, {_RISK}; use spec.privacy.differential, or train all sites in every round"
     if sets.change:
-        return f"{sets.change}, {_RISK}; use spec.privacy.differential, or {sets.remedy}"
+        remedy = "use spec.privacy.differential, or keep the same sites and set spec.workflow.quorum to their number"
+        return f"{sets.change}, {_RISK}; {remedy}"
     return ""
 
 

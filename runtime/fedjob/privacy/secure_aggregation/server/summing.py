@@ -56,6 +56,7 @@ from ..tasks import (
     SHARES,
     task_kinds,
 )
+from .participant_sets import find_changed_weighting
 from .scores import pool_masked_scores
 
 _SHARES_BYTES = 1 << 14
@@ -66,6 +67,7 @@ class Settings:
     """A job's secure aggregation. job: its UID. noised: whether the sites add noise.
 
     opened_round: whose sum an earlier attempt began to open, and whose journal is deleted.
+    read_first_shares: returns each site's share of the first round's sum, once that round is complete.
     """
 
     job: str
@@ -73,6 +75,7 @@ class Settings:
     wire_dtype: str
     noised: bool
     opened_round: int | None = None
+    read_first_shares: Callable[[], Mapping[str, float]] = dict
 
 
 def secured(algorithm: AnyAlgorithm, settings: Settings) -> AnyAlgorithm:
@@ -143,6 +146,7 @@ class _Sum:
         else:
             roster, uploads = self._uploads()
             self._require_dither(roster, uploads)
+            self._require_same_weighting(roster)
             self._peers.sync()  # from here on, no power cut may lead to another roster
             try:
                 mean = self._mean(roster, self._opened(roster, uploads))
@@ -303,6 +307,13 @@ class _Sum:
         sites = [site for site, upload in uploads.items() if upload.meta.get(DITHERS) is not True]
         cause = "has a version of fedjob that does not dither 16-bit updates"
         self._peers.require_accepted(*(Defect("CoarseUpdates", f"site {site} {cause}", site) for site in sites))
+
+    def _require_same_weighting(self, roster: Roster) -> None:
+        """Raise JobFailed if this sum and that of the first round could be solved for a site's update."""
+        if roster.round == 0 or self._settings.noised:
+            return
+        present = {site: roster.share(site) for site in roster.by_site}
+        self._peers.require_accepted(*find_changed_weighting(roster.round, self._settings.read_first_shares(), present))
 
 
 def _bound_shares(members: Sequence[Member], frozen: Mapping[str, Frozen]) -> list[float]:
