@@ -1990,6 +1990,7 @@ spec:
                       - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
+                      - WeightingChanged
                       - ProbesSkipped
                       - NotPrivate
                       - DeltaTooLarge
@@ -3151,7 +3152,7 @@ spec:
             dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token),
             dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may name this one.
-            Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed'
+            Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are fixed'
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
@@ -3175,9 +3176,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
-            create a new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has
+            started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) &&
@@ -3188,9 +3189,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.sites: sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is Suspended,
-            change the sites, then resume it (fedjob suspend; fedjob submit --resume)'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.sites: sites can only be added or removed while the job is stopped; set suspend to true, wait until its state is
+            Suspended, change the sites, then resume it (fedjob suspend; fedjob submit --resume)'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !sets.intersects(self.spec.sites.map(site, site.?evaluateOnly.orValue(false),
@@ -3200,8 +3201,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.sites[].evaluateOnly: cannot be changed once the job has started; restore it, or remove the site'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.sites[].evaluateOnly: cannot be changed once the job has started; restore it, or remove the site'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
@@ -3218,9 +3219,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create a new
-            job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.privacy: with privacy.differential, only its epsilon and calibration can be changed once the job has started; create
+            a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
@@ -3230,8 +3231,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec: with privacy.differential, workflow.rounds and epsilon can only be raised once the job has started'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?differential.hasValue() &&
@@ -3243,9 +3244,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they set the
-            noise; fedjob submit then names the epsilon that more rounds need'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.privacy.differential.calibration: must have the epsilon and workflow.rounds that the job began with, because they
+            set the noise; fedjob submit then names the epsilon that more rounds need'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && (self.spec.?privacy.?differential.hasValue() || oldSelf.spec.?privacy.?differential.hasValue()))
@@ -3254,8 +3255,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : "spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise"'
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : "spec.sites[].examples: cannot be changed once the job has started, because it sets the site''s noise"'
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(self.spec.?privacy.?secureAggregation.orValue('''')
@@ -3271,9 +3272,9 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would no longer
-            withstand that site (privacy.colludingSites); raise it'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.workflow.quorum: must be more than half of the sites in a round and one colluding site together, or the masks would
+            no longer withstand that site (privacy.colludingSites); raise it'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == ''BoostedTrees'')
@@ -3285,8 +3286,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec.workflow.options: objective, classes and bins cannot be changed once the job has started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || !(oldSelf.spec.workflow.type == 'BoostedTrees' &&
@@ -3301,8 +3302,8 @@ spec:
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth,
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec: BoostedTrees with secure aggregation keeps its sites, privacy.metrics and its options except learningRate and maxDepth,
             because a site answers each sum once; create a new job'''
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
@@ -3380,19 +3381,19 @@ spec:
             ? optional.none() : optional.of(1e-05))] && [self.spec.?privacy.?differential.?clip.orValue(1.0)] == [oldSelf.spec.?privacy.?differential.?clip.orValue(1.0)]
             && [self.spec.?privacy.?differential.?batchSize] == [oldSelf.spec.?privacy.?differential.?batchSize] && [self.spec.?privacy.?differential.?stepsPerRound]
             == [oldSelf.spec.?privacy.?differential.?stepsPerRound] && [self.spec.?privacy.?differential.?calibration.?epsilon] == [oldSelf.spec.?privacy.?differential.?calibration.?epsilon]
-            && [self.spec.?privacy.?differential.?calibration.?rounds] == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?study.?title]
-            == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose] == [oldSelf.spec.?study.?purpose] && [self.spec.?study.?ethicsReference]
-            == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?study.?scope.?maxJobs] == [oldSelf.spec.?study.?scope.?maxJobs] && [self.spec.?study.?scope.?vary]
-            == [oldSelf.spec.?study.?scope.?vary] && [self.spec.?study.?scope.?baseline] == [oldSelf.spec.?study.?scope.?baseline] && [self.spec.?study.?scope.?validUntil]
-            == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?pinnedImage] == [oldSelf.spec.?study.?scope.?pinnedImage]
-            && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})]
-            && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])]
-            && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType]
-            && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)]
-            == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
-            == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
-            && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
-            && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            && [self.spec.?privacy.?differential.?calibration.?rounds] == [oldSelf.spec.?privacy.?differential.?calibration.?rounds] && [self.spec.?accept]
+            == [oldSelf.spec.?accept] && [self.spec.?study.?title] == [oldSelf.spec.?study.?title] && [self.spec.?study.?purpose] == [oldSelf.spec.?study.?purpose]
+            && [self.spec.?study.?ethicsReference] == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?study.?scope.?maxJobs] == [oldSelf.spec.?study.?scope.?maxJobs]
+            && [self.spec.?study.?scope.?vary] == [oldSelf.spec.?study.?scope.?vary] && [self.spec.?study.?scope.?baseline] == [oldSelf.spec.?study.?scope.?baseline]
+            && [self.spec.?study.?scope.?validUntil] == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?pinnedImage] ==
+            [oldSelf.spec.?study.?scope.?pinnedImage] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})]
+            == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'',
+            ''train.py''])] && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType]
+            == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)]
+            && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory]
+            && [self.spec.?server.?summation.orValue(''Parallel'')] == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
+            == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')] && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})]
+            && (!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''')
             in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
             ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})] == [oldSelf.spec.?trainer.?resources.?limits.orValue({})]
@@ -3407,14 +3408,14 @@ spec:
             == [oldSelf.spec.?server.?resources.?requests.orValue({})] && [self.spec.?server.?scheduling.?nodeSelector.orValue({})] == [oldSelf.spec.?server.?scheduling.?nodeSelector.orValue({})]
             && [self.spec.?server.?scheduling.?tolerations.orValue([])] == [oldSelf.spec.?server.?scheduling.?tolerations.orValue([])] && [self.spec.?server.?scheduling.?priorityClassName]
             == [oldSelf.spec.?server.?scheduling.?priorityClassName])'
-          message: 'spec: study, workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the
-            job is paused; set suspend to true first'
+          message: 'spec: study, workflow, privacy, accept, trainer, scheduling and server (except server.storage.size) can only be changed while
+            the job is paused; set suspend to true first'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
-            name this one. Its study, workflow, trainer, sites, model, privacy, scheduling and server (except server.storage.size) are fixed''
-            : ''spec: study, workflow, privacy, trainer, scheduling and server (except server.storage.size) can only be changed while the job
-            is paused; set suspend to true first'''
+            name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
+            fixed'' : ''spec: study, workflow, privacy, accept, trainer, scheduling and server (except server.storage.size) can only be changed
+            while the job is paused; set suspend to true first'''
     subresources:
       status: {}
     additionalPrinterColumns:

@@ -1230,6 +1230,7 @@ spec:
                       - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
+                      - WeightingChanged
                       - ProbesSkipped
                       - NotPrivate
                       - DeltaTooLarge

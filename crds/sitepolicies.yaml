@@ -219,6 +219,7 @@ spec:
                           type: string
                           enum:
                           - CoarseUpdates
+                          - WeightingChanged
                           - ProbesSkipped
                           - NotPrivate
                           - DeltaTooLarge
@@ -401,6 +402,7 @@ spec:
                           type: string
                           enum:
                           - CoarseUpdates
+                          - WeightingChanged
                           - ProbesSkipped
                           - NotPrivate
                           - DeltaTooLarge

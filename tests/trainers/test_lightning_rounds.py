@@ -11,6 +11,8 @@ from torch.optim import lr_scheduler
 from torch.utils.data import BatchSampler, DataLoader, SubsetRandomSampler, WeightedRandomSampler, random_split
 
 import fedjob
+from fedjob import testing
+from fedjob.api import FedAvg, Privacy
 from fedjob.training.exchange import ModelExchange
 from trainers.lightning_rounds import DATA, Net, Stream, forget, loader, run, trainer
 
@@ -313,6 +315,21 @@ class Both(Net):
 def test_the_weight_is_the_number_of_examples_used(examples, module, data, options):
     job = run(lambda: loop(module([]), trainer(**{"max_epochs": 1, **options}), data()), rounds=1)
     assert [each.sites["a"].examples for each in job.history] == [examples] * 2
+
+
+def test_a_short_batch_does_not_change_the_weighting_under_masks():
+    def script():
+        model = Net([])
+        patched = trainer(max_steps=3)
+        fedjob.patch(patched)
+        data = DataLoader(DATA, 6 if fedjob.get_site_name() == "a" else 5)
+        while fedjob.is_running():
+            patched.fit(model, data, DataLoader(DATA, 20))
+
+    forget()
+    scripts = dict.fromkeys("abc", testing.Script(script))
+    job = testing.run(FedAvg(rounds=2), None, scripts, privacy=Privacy(secure_aggregation="Masks"))
+    assert [each.sites["a"].examples for each in job.history] == [18, 18]
 
 
 class Skipping(Net):

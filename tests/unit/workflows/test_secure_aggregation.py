@@ -618,7 +618,7 @@ def test_a_weighted_sum_of_two_honest_sites_does_not_give_their_updates(monkeypa
 
     monkeypatch.setattr(_Sum, "_mean", seen)
     if not dithers:
-        monkeypatch.setattr(Masker, "_dithered", lambda _self, _roster, _frozen, update, stride: update)
+        monkeypatch.setattr(Masker, "_dithered", lambda _self, _roster, _frozen, update, _stride: update)
     model = {"w": np.full(300, 1.3, np.float32)}
     masked, plain = both(
         model, lambda s, p: {"w": p["w"] + np.float32(place) * steps[s].astype("f4")}, weight=weights.get

@@ -34,7 +34,7 @@ from ....tensors.stochastic_rounding import is_narrow
 from ....tensors.tree import Block, LazyTree, Tree
 from ....workflows.aggregation import WEIGHTINGS, Summed, stepped, weigh
 from ....workflows.algorithm import AnyAlgorithm
-from ....workflows.encodings import MaskedIntegers, OpaqueBytes, bytes_in, opaque
+from ....workflows.encodings import Encoding, MaskedIntegers, OpaqueBytes, bytes_in, opaque
 from ....workflows.peers import Answers, Close, Message, ServerPeers
 from .. import dither, double_masking, fixed_point, masks
 from ..fixed_point import Scale
@@ -246,7 +246,7 @@ class _Sum:
         introductions = {site: each.introduction for site, each in frozen.items()}
         parts = {ROSTER: opaque(to_json(roster)), INTRODUCTIONS: opaque(to_json(introductions))}
         integers = MaskedIntegers(fixed_point.layout_of(scales))
-        encodings = {MASKED: integers, SHARES: _shares_of(roster)}
+        encodings: dict[str, Encoding] = {MASKED: integers, SHARES: _shares_of(roster)}
         return roster, Message(MASK.name, number, parts, meta={HAS_ROOM: True}, encodings=encodings)
 
     def _check_frozen(self, data: bytes, header: Header) -> None:
