@@ -66,6 +66,8 @@ def bridged(new_job):
         if "differential" in spec.get("privacy", {}):
             sites = [site | {"examples": 1000} for site in sites]
         spec |= {"workflow": {"rounds": 1, **dict(workflow)}, "trainer": {"command": ["env"]}}
+        if "sh" in command:  # SHELL returns the model as it came
+            spec["accept"] = [{"reason": "ModelUnchanged"}]
         job = new_job(SCRIPT, sites, model={"initial": {"path": "w.safetensors"}, **dict(model)}, **spec)
         save_file({"w": W}, job / "w.safetensors")
         shutil.copy(EXAMPLE / "fedjob.R", job.folder)

@@ -27,7 +27,7 @@ while fedjob.is_running():
     model = fedjob.receive()
     if not fedjob.is_train():
         time.sleep(1)
-        fedjob.send(fedjob.FLModel(metrics=dict(loss=1.0)))
+        fedjob.send(fedjob.FLModel(metrics=dict(loss=float(model.params["w"][0]))))
         continue
     received_at = time.monotonic()
     time.sleep(dict(a=0.2, b=0.6, c=1.2)[site])
