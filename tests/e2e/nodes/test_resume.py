@@ -6,9 +6,12 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
+from safetensors.numpy import load_file
 
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
@@ -31,6 +34,30 @@ while (model := fedjob.receive()) is not None:
         raise SystemExit(3)
     fedjob.send(fedjob.FLModel(params={{"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site[-1]) - 96)}}))
 """
+# With the argument, site B trains its own weights instead of the global model.
+FORGETFUL = f"""
+import sys
+import numpy as np
+import fedjob
+
+weights = np.zeros(4, np.float32)
+fedjob.init({{"w": weights}})
+site = fedjob.get_site_name()
+while (model := fedjob.receive()) is not None:
+    if (sys.argv[1:], site) != (["forget"], "{B}"):
+        weights = model.params["w"]
+    weights = weights + np.float32(4 if site == "{B}" else 0)
+    fedjob.send(fedjob.FLModel(params={{"w": weights}}))
+"""
+
+
+def run_command(cluster: Cluster, folder: Path, *words: str, code: int = 0) -> str:
+    """Run `fedjob` in a folder, and return its output. Every command except `run` works on the cluster."""
+    place = ("--kubeconfig", str(cluster.kubeconfig), "-n", TEAM) if words[0] != "run" else ()
+    command = [sys.executable, "-m", "fedjob.cli.main", *words, *place]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=JOB_SECONDS)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
 @pytest.fixture
@@ -49,13 +76,8 @@ def allowed(cluster: Cluster, hub: Helm) -> Iterator[None]:
 def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
     cluster: Cluster, allowed: None, tmp_path: Path, change: str
 ) -> None:
-    name, place = f"again-{change}", ("--kubeconfig", str(cluster.kubeconfig), "-n", TEAM)
-
-    def fedjob(*words: str, code: int = 0) -> str:
-        command = [sys.executable, "-m", "fedjob.cli.main", *words, *(place if words[0] != "run" else ())]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=JOB_SECONDS)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done.stdout + done.stderr
+    name = f"again-{change}"
+    fedjob = partial(run_command, cluster, tmp_path)
 
     def write(sites: list[str], *arguments: str) -> None:
         spec = {
@@ -97,4 +119,37 @@ def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
     ).read_bytes()
     fedjob("report", name, "-o", "report.html")
     assert B in (tmp_path / "report.html").read_text()
+    fedjob("cancel", name, "--yes")
+
+
+@pytest.mark.parametrize(("step", "expected"), [("correct", 6), pytest.param("accept", 5.5, marks=pytest.mark.nightly)])
+def test_a_defect_fails_a_job_until_it_is_corrected_or_accepted(cluster, hub, tmp_path, step, expected):
+    name = f"defect-{step}"
+    fedjob = partial(run_command, cluster, tmp_path)
+    spec = {
+        "workflow": {"rounds": 3},
+        "trainer": {"command": ["python", "train.py", "forget"]},
+        "sites": [{"name": A}, {"name": B}],
+    }
+    document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}
+    (tmp_path / "job.yaml").write_text(json.dumps(document))
+    (tmp_path / "train.py").write_text(FORGETFUL)
+    fedjob("submit", "job.yaml")
+    fedjob("status", name, "--wait", code=1)
+    _, reason, message = Submitted(cluster, name).condition("Failed")
+    assert reason == "ModelNotLoaded"
+    assert message.startswith(f"{B}: ")
+    assert "the site's log has the details" in message  # the default policy withholds a script's text
+
+    if step == "correct":
+        spec["trainer"]["command"].remove("forget")
+    else:
+        spec |= yaml.safe_load(message.partition("add to spec: ")[2])
+    (tmp_path / "job.yaml").write_text(json.dumps(document))
+    assert "resumed at round 2 of 3" in fedjob("submit", "job.yaml", "--resume")
+    fedjob("status", name, "--wait")
+    fedjob("download", name, "-o", "model.safetensors")
+    assert load_file(tmp_path / "model.safetensors")["w"].tolist() == [expected] * 4
+    fedjob("report", name, "-o", "report.html")
+    assert ("Accepted as intended: ModelNotLoaded" in (tmp_path / "report.html").read_text()) == (step == "accept")
     fedjob("cancel", name, "--yes")
