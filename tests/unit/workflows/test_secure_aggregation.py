@@ -107,7 +107,8 @@ def test_masks_change_no_result_of_other_settings(workflow, exchange):
         "none": np.zeros((0, 2), np.float32),
     }
     masked, plain = both(model, noisy, workflow, "abcd", exchange=exchange)
-    assert error(masked.params["w"], plain.params["w"]) <= 1e-7
+    dither = 2**-9 if exchange.dtype == "BF16" else 1e-7  # half a unit in the last place of the update
+    assert error(masked.params["w"], plain.params["w"]) <= dither
     assert [(r.contributors, r.metrics, r.details) for r in masked.history] == [
         (r.contributors, r.metrics, r.details) for r in plain.history
     ]
