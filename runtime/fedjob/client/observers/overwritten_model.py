@@ -207,9 +207,8 @@ class OverwriteCheck(Observer):
         if round_starts.continues_own_update(discarded, current.received, self._previous):
             return "training continued from the site's previous update, as from its own checkpoint"
         # Without `into`, the script still has the global model, and may have loaded it again after a personal model.
-        if current.is_in_place or round_starts.are_unrelated(
-            {name: sent[name] for name in discarded}, current.received
-        ):
+        updates = {name: sent[name] for name in discarded}
+        if current.is_in_place or round_starts.are_unrelated(updates, current.received):
             return "training started from unrelated weights, as after a new initialization"
         return ""
 
