@@ -9,6 +9,7 @@ from pathlib import Path
 
 from ...base.files import atomic_write, remove_temporary
 from ...model.inputs import Inputs, read_inputs
+from ...telemetry.conditions import DISK_FULL
 
 log = logging.getLogger("fedjob.server")
 
@@ -38,4 +39,4 @@ class InputRecord:
             remove_temporary(self._path)
             atomic_write(self._path, json.dumps({"attempt": self._attempt, "sites": sites}).encode())
         except OSError as e:
-            log.warning("cannot store the sites' inputs: %s", e)
+            log.warning("cannot store the sites' inputs: %s", e, extra={"condition": DISK_FULL})
