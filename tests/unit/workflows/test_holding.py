@@ -194,7 +194,7 @@ def test_gossip_repeats_a_step_without_the_site_that_failed(asked: list[str], fa
 
 
 def test_gossip_fails_if_no_site_keeps_the_consensus(failing: Failing) -> None:
-    failing("Hold", range(99))
+    failing("Hold", range(3, 99))  # the three models of the round are stored
     with pytest.raises(JobFailed, match=r"^QuorumNotMet: no site delivered the mean of all models$"):
         run(job("Gossip"))
 
