@@ -2,7 +2,8 @@
 
 import numpy as np
 import pytest
-from sklearn.linear_model import LogisticRegression
+from sklearn.linear_model import LogisticRegression, SGDRegressor
+from sklearn.neural_network import MLPRegressor
 
 import fedjob
 from fedjob import testing
@@ -63,3 +64,44 @@ def test_an_estimator_needs_a_warm_start_unless_it_converges():
     assert not run_logistic(max_iter=100).warnings
     with pytest.raises(fedjob.JobFailed, match=r"LogisticRegression\.fit starts over .* warm_start=True"):
         run_logistic(max_iter=1)
+
+
+def run_sgd(train, **options):
+    """Run a loop whose estimator shuffles its rows, so that no update repeats."""
+
+    def fit(w, x, y):
+        model = SGDRegressor(fit_intercept=False, max_iter=1, tol=None, **options).fit(x[:2], y[:2, 0])
+        model.coef_ = w.copy()
+        return train(model, x, y[:, 0]).coef_
+
+    return run(fit, np.zeros(16))
+
+
+def descend_by_hand(model, x, y):
+    model.coef_ = descend(model.coef_, x, y)
+    return model
+
+
+@pytest.mark.integration
+def test_an_estimator_that_discards_the_global_model_fails_the_job_without_a_seed_too():
+    with pytest.raises(fedjob.JobFailed, match=r"ModelNotLoaded: .*SGDRegressor\.fit starts over"):
+        run_sgd(lambda model, x, y: model.fit(x, y))
+    assert not run_sgd(lambda model, x, y: model.fit(x, y), warm_start=True).warnings
+    assert not run_sgd(lambda model, x, y: model.fit(x, y, coef_init=model.coef_)).warnings
+    assert not run_sgd(lambda model, x, y: model.partial_fit(x, y)).warnings
+    assert not run_sgd(descend_by_hand).warnings
+
+
+@pytest.mark.integration
+def test_a_network_needs_a_warm_start_even_if_it_converges():
+    def run_network(**options):
+        def fit(w, x, y):
+            model = MLPRegressor(hidden_layer_sizes=(8,), tol=10, n_iter_no_change=1, **options).fit(x, y[:, 0])
+            model.coefs_[0] = w.copy()
+            return model.fit(x, y[:, 0]).coefs_[0]
+
+        return run(fit)
+
+    with pytest.raises(fedjob.JobFailed, match=r"MLPRegressor\.fit starts over"):
+        run_network()
+    assert not run_network(warm_start=True).warnings

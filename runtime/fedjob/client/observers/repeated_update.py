@@ -1,7 +1,8 @@
 """The defect `ModelNotLoaded` in any framework: training that starts over in each round sends the same update again.
 
 A repeated update proves only that the global model had no effect. That is harmless for a fit in closed form or to
-convergence, so the check also needs evidence that the training stopped on its way from a fixed start.
+convergence, so the check also needs evidence that the training stopped on its way from a fixed start. An update
+need not repeat if an estimator of scikit-learn held the global model, and its `fit` has discarded that.
 """
 
 from __future__ import annotations
@@ -9,11 +10,9 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, replace
-from typing import Any
 
-import numpy as np
 from blake3 import blake3
 from typing_extensions import override
 
@@ -21,11 +20,11 @@ from ...api.config import SiteConfig
 from ...api.defects import Defect
 from ...api.v1alpha1.traits import Schedule
 from ...base.files import atomic_write
-from ...base.heap import find_instances
 from ...model import FLModel, ParamsType
 from ...model.task_kinds import TRAIN
 from ...telemetry.warnings import MODEL_NOT_LOADED
 from ..observer import Observer, Received, ReportDefect
+from ..weights.cold_fits import ColdFit, ColdFits
 from ..weights.round_starts import Sample, holds, is_near, sample_tree
 
 _RECORD = "first-update.json"  # in the work folder, because the next round may have another process
@@ -50,7 +49,9 @@ class RepeatedUpdateCheck(Observer):
         self._path = config.work / _RECORD
         self._report = report
         self._is_in_turn = config.traits.schedule is Schedule.IN_TURN
+        self._has_other_sites = len(config.sites) > 1
         self._first = self._read_record()
+        self._fits: ColdFits | None = None
         self._received: dict[str, Sample] = {}
         self._has_initial_model = False
 
@@ -60,13 +61,15 @@ class RepeatedUpdateCheck(Observer):
         key = received.task.key
         is_due = key.kind == TRAIN.name and not (self._first and self._first.is_compared)
         self._received = sample_tree(received.model.params) if is_due else {}
+        self._fits = ColdFits() if is_due else None
         self._has_initial_model = key.round == 0 and not self._is_in_turn
 
     @override
     def on_result(self, model: FLModel) -> None:
         """Record the first update, or compare this one with it."""
         received, self._received = self._received, {}
-        if not received or not isinstance(model, FLModel) or model.params_type == ParamsType.DIFF:
+        fits, self._fits = self._fits, None
+        if fits is None or not received or not isinstance(model, FLModel) or model.params_type == ParamsType.DIFF:
             return
         sent = {name: sample for name, sample in sample_tree(model.params).items() if name in received}
         changed = [name for name in sent if not holds(sent[name], received[name])]
@@ -76,10 +79,22 @@ class RepeatedUpdateCheck(Observer):
             return
 
         is_repeated = bool(changed) and _digest(sent) == self._first.sent
-        if is_repeated and (cause := _find_cause(self._first, sent.values())):
-            self._report(Defect(MODEL_NOT_LOADED, f"{_SAME_UPDATE}: {cause}"))
+        candidates = [fit for fit in fits.found if is_repeated or _share_tensor(fit.before, received.values())]
+        cause = self._explain_cold_fit(candidates, [sent[name] for name in changed])
+        if not cause and is_repeated and self._first.is_near_initial:
+            cause = f"{_SAME_UPDATE}: the initial weights replace the global model before training"
+        if cause:
+            self._report(Defect(MODEL_NOT_LOADED, cause))
         else:
             self._write_record(replace(self._first, is_compared=True))
+
+    def _explain_cold_fit(self, fits: list[ColdFit], trained: list[Sample]) -> str:
+        """Describe the fit behind an update, if its start matters. A network has many optima, whose mean is none."""
+        for fit in fits:
+            needs_start = fit.is_cut_short or (fit.is_network and self._has_other_sites)
+            if needs_start and _share_tensor(fit.after, trained):
+                return f"{fit.estimator}.fit starts over in each round; pass warm_start=True"
+        return ""
 
     def _read_record(self) -> _FirstUpdate | None:
         try:
@@ -100,21 +115,5 @@ def _digest(samples: Mapping[str, Sample]) -> str:
     return blake3(" ".join(samples[name].digest for name in sorted(samples)).encode()).hexdigest(length=16)
 
 
-def _find_cause(first: _FirstUpdate, sent: Iterable[Sample]) -> str:
-    if estimator := _find_cold_estimator(list(sent)):
-        return f"{estimator}.fit starts over in each round and stops at max_iter; pass warm_start=True"
-    return "the initial weights replace the global model before training" if first.is_near_initial else ""
-
-
-def _find_cold_estimator(sent: list[Sample]) -> str:
-    """Return the class of the scikit-learn estimator behind an update, if it has neither a warm start nor converged."""
-    base = sys.modules.get(_SKLEARN)
-    for estimator in find_instances(base.BaseEstimator) if base else ():
-        fields: dict[str, Any] = vars(estimator)
-        is_cut_short = fields.get("max_iter", -1) in np.ravel(fields.get("n_iter_", ())).tolist()
-        if fields.get("warm_start") is not False or not is_cut_short:
-            continue
-        coefficients = sample_tree([fields.get("coef_"), fields.get("coefs_")]).values()
-        if any(holds(each, own) for own in coefficients for each in sent):
-            return type(estimator).__name__
-    return ""
+def _share_tensor(coefficients: Collection[Sample], tensors: Collection[Sample]) -> bool:
+    return any(holds(own, each) or holds(each, own) for own in coefficients for each in tensors)
