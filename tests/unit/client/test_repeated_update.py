@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from sklearn.linear_model import LogisticRegression, SGDRegressor
+from sklearn.linear_model import LogisticRegression, Ridge, SGDRegressor
 from sklearn.neural_network import MLPRegressor
 
 import fedjob
@@ -105,3 +105,8 @@ def test_a_network_needs_a_warm_start_even_if_it_converges():
     with pytest.raises(fedjob.JobFailed, match=r"MLPRegressor\.fit starts over"):
         run_network()
     assert not run_network(warm_start=True).warnings
+
+
+@pytest.mark.integration
+def test_a_fit_that_needs_no_start_may_end_near_the_initial_model():
+    assert not run(lambda _, x, y: Ridge().fit(x, x @ PRETRAINED + y).coef_, PRETRAINED.T.copy()).warnings

@@ -29,7 +29,11 @@ from ..weights.round_starts import Sample, holds, is_near, sample_tree
 
 _RECORD = "first-update.json"  # in the work folder, because the next round may have another process
 _SKLEARN = "sklearn.base"
-_SAME_UPDATE = "the site has made the same update of two different global models"
+_COLD_FIT = "{}.fit starts over in each round; pass warm_start=True"
+_SAME_UPDATE = (
+    "the site has made the same update of two different global models: the initial weights replace the global model "
+    "before training"
+)
 
 
 @dataclass(frozen=True)
@@ -79,22 +83,19 @@ class RepeatedUpdateCheck(Observer):
             return
 
         is_repeated = bool(changed) and _digest(sent) == self._first.sent
-        candidates = [fit for fit in fits.found if is_repeated or _share_tensor(fit.before, received.values())]
-        cause = self._explain_cold_fit(candidates, [sent[name] for name in changed])
-        if not cause and is_repeated and self._first.is_near_initial:
-            cause = f"{_SAME_UPDATE}: the initial weights replace the global model before training"
-        if cause:
-            self._report(Defect(MODEL_NOT_LOADED, cause))
+        trained = [sent[name] for name in changed]
+        own_fits = [fit for fit in fits.found if _share_tensor(fit.after, trained)]
+        discarding = (fit for fit in own_fits if is_repeated or _share_tensor(fit.before, received.values()))
+        if fit := next(filter(self._needs_start, discarding), None):
+            self._report(Defect(MODEL_NOT_LOADED, _COLD_FIT.format(fit.estimator)))
+        elif is_repeated and self._first.is_near_initial and not own_fits:
+            self._report(Defect(MODEL_NOT_LOADED, _SAME_UPDATE))
         else:
             self._write_record(replace(self._first, is_compared=True))
 
-    def _explain_cold_fit(self, fits: list[ColdFit], trained: list[Sample]) -> str:
-        """Describe the fit behind an update, if its start matters. A network has many optima, whose mean is none."""
-        for fit in fits:
-            needs_start = fit.is_cut_short or (fit.is_network and self._has_other_sites)
-            if needs_start and _share_tensor(fit.after, trained):
-                return f"{fit.estimator}.fit starts over in each round; pass warm_start=True"
-        return ""
+    def _needs_start(self, fit: ColdFit) -> bool:
+        """Return whether a fit's start matters. A network has many optima, and their mean is none."""
+        return fit.is_cut_short or (fit.is_network and self._has_other_sites)
 
     def _read_record(self) -> _FirstUpdate | None:
         try:

@@ -26,7 +26,10 @@ _registration = threading.Lock()
 
 @dataclass(frozen=True)
 class ColdFit:
-    """A fit without a warm start. before, after: the estimator's coefficients. is_cut_short: by `max_iter`."""
+    """A fit without a warm start. before, after: the estimator's coefficients.
+
+    is_cut_short: `max_iter` has stopped it, and a warm start would continue it.
+    """
 
     estimator: str
     before: list[Sample]
@@ -51,7 +54,7 @@ def _wrap_estimators(package: ModuleType) -> None:
     """Wrap `fit` for good, since scikit-learn has no global hooks."""
     classes: list[Any] = [each for each in vars(package).copy().values() if isinstance(each, type)]
     for estimator in classes:
-        if "warm_start" in inspect.signature(estimator).parameters:
+        if inspect.isfunction(inspect.getattr_static(estimator, "fit", None)):
             estimator.fit = _wrap(estimator.fit)
 
 
@@ -60,7 +63,7 @@ def _wrap(fit: Callable[..., Any]) -> Callable[..., Any]:
     def watched(self: Any, /, *arguments: Any, **options: Any) -> Any:
         is_stock = type(self).__module__.startswith("sklearn.")  # a subclass may choose its own start
         has_start = options.get("coef_init") is not None or len(arguments) > 2  # X, y and perhaps coef_init
-        if not _watches or not is_stock or has_start or vars(self).get("warm_start") is not False:
+        if not _watches or not is_stock or has_start or vars(self).get("warm_start"):
             return fit(self, *arguments, **options)
         before = _sample_coefficients(self)
         result = fit(self, *arguments, **options)
@@ -72,7 +75,8 @@ def _wrap(fit: Callable[..., Any]) -> Callable[..., Any]:
 
 def _record(estimator: Any, before: list[Sample]) -> None:
     fields = vars(estimator)
-    is_cut_short = fields.get("max_iter", -1) in np.ravel(fields.get("n_iter_", ())).tolist()
+    iterations = np.ravel(fields.get("n_iter_", ())).tolist()
+    is_cut_short = "warm_start" in fields and fields.get("max_iter", -1) in iterations
     fit = ColdFit(type(estimator).__name__, before, _sample_coefficients(estimator), is_cut_short, "coefs_" in fields)
     for reference in _watches.copy():
         if (watch := reference()) is not None:
