@@ -30,7 +30,10 @@ _QUALIFIERS: Final = frozenset({
     "k", "score",
 })  # fmt: skip
 _NEGATIONS: Final = frozenset({"neg", "negative", "negated", "minus", "inv", "inverse"})
-_ARITHMETIC: Final = re.compile(r"^\s*(-|1\s*[-/])")  # as in -loss, 1-dice and 1/mse
+# As in -loss, 1/mse, 100-accuracy and val/1-dice, but not in val-loss or top-1-accuracy.
+_ARITHMETIC: Final = re.compile(
+    r"^((val|valid|validation|test|train|eval)[_/ ])?[\s(]*(-|(1|1\.0|100)\s*[-/])", re.IGNORECASE
+)
 
 
 def infer_goal(metric: str) -> Goal | None:

@@ -16,11 +16,11 @@ spec:
 LOWER = "loss val_loss val/loss valLoss eval_loss dice_loss top1_error mean_squared_error RMSE hd95 brier_score nll"
 HIGHER = (
     "accuracy val_acc top5_accuracy roc_auc AUC f1 f1_macro r2 mean_dice mIoU mAP@50 recall_at_10 average_precision "
-    "c_index neg_log_loss log_likelihood"
+    "c_index neg_log_loss log_likelihood top-1-accuracy val_top_1-accuracy val-accuracy"
 )
 UNKNOWN = (
     "score m f r gain accuracy_gap auc_std loss_reduction error_detection_accuracy neg_recall one_minus_loss "
-    "-loss 1-dice 1/mse inv_loss"
+    "-loss 1-dice 1/mse inv_loss val/1-dice val_1-dice val/-loss 100-accuracy (1.0-dice)"
 )
 
 
