@@ -302,6 +302,14 @@ def test_every_number_of_every_evaluation_is_reported_unless_it_describes_a_row(
     assert "eval_near_per_row" in warned[0][1]
 
 
+@pytest.mark.parametrize(("data", "names"), [(ROWS, {"eval_loss"}), (None, set())], ids=["with data", "without data"])
+def test_a_loop_that_only_trains_scores_the_final_model_if_it_can(data, names):
+    result, _ = in_job(lambda: Trainer(Net(), arguments(), train_dataset=ROWS, eval_dataset=data), evaluate=True)
+
+    assert set(result.history[-1].sites["a"].metrics) == names
+    assert not result.warnings
+
+
 def test_an_evaluation_in_half_precision_does_not_round_the_model():
     def run(**options):
         def make():

@@ -451,3 +451,27 @@ def test_training_continues_from_the_state_of_an_earlier_release(schedule, monke
     send = ModelExchange.send
     monkeypatch.setattr(ModelExchange, "send", send_as_before)
     assert train() == expected
+
+
+class Unvalidated(Net):
+    """Has no validation step."""
+
+    validation_step = lightning.LightningModule.validation_step
+
+
+@pytest.mark.parametrize(
+    ("kind", "validation", "names"),
+    [(Net, loader(), {"error"}), (Net, None, set()), (Unvalidated, None, set()), (Unvalidated, loader(), set())],
+    ids=["step and data", "no data", "neither", "no step"],
+)
+def test_a_loop_that_only_fits_scores_the_final_model_if_it_can(kind, validation, names):
+    def script():
+        model, patched = kind([]), trainer(max_epochs=1)
+        fedjob.patch(patched)
+        while fedjob.is_running():
+            patched.fit(model, loader(), validation)
+
+    job = run(script, rounds=2)
+
+    assert set(job.history[-1].sites["a"].metrics) == names
+    assert not job.warnings

@@ -104,7 +104,7 @@ class Tasks:
         return received
 
     def _validate(self) -> None:
-        if self._exchange.metrics is None:
+        if self._exchange.should_evaluate(has_data=self._trainer.eval_dataset is not None):
             self.evaluate()
         self._exchange.send_metrics()
 

@@ -127,6 +127,16 @@ class ModelExchange:
         """Whether there is a task without a result."""
         return self.client.at_hand
 
+    def should_evaluate(self, *, has_data: bool) -> bool:
+        """Return whether a trainer must evaluate before it answers a task that asks only for scores.
+
+        A trainer without validation data leaves the final model unscored. It raises its own error only if scores are
+        the purpose of the site or the workflow.
+        """
+        config = self.client.config
+        needs_scores = config.evaluate_only or config.traits.scores_models_of_sites
+        return self.metrics is None and (has_data or needs_scores)
+
     def correct(self, optimizers: list[Any]) -> None:
         """Let the optimizers add FedProx's term until `send`. Call it while the module holds the global model."""
         assert self._received is not None

@@ -145,7 +145,7 @@ class Tasks:
         if rounds:
             self._send(rounds[0])
         elif client.at_hand:
-            if self._exchange.metrics is None:
+            if self._exchange.should_evaluate(has_data=trainer.enable_validation):
                 data = train_dataloaders if is_a(train_dataloaders, "LightningDataModule") else datamodule
                 self.validate(model, val_dataloaders, datamodule=data)
             self._exchange.send_metrics()
