@@ -310,6 +310,19 @@ def test_a_loop_that_only_trains_scores_the_final_model_if_it_can(data, names):
     assert not result.warnings
 
 
+@pytest.mark.parametrize("anew", [False, True])
+def test_train_returns_the_last_rounds_metrics_in_the_final_evaluation(anew):
+    losses = []
+
+    def train(trainer):
+        losses.append(trainer.train().metrics["train_loss"])
+
+    in_job(lambda: Trainer(Net(), arguments(), train_dataset=ROWS), train, rounds=2, anew=anew, evaluate=True)
+
+    first, last, final = losses
+    assert first != last == final
+
+
 def test_an_evaluation_in_half_precision_does_not_round_the_model():
     def run(**options):
         def make():

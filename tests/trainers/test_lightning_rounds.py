@@ -475,3 +475,20 @@ def test_a_loop_that_only_fits_scores_the_final_model_if_it_can(kind, validation
 
     assert set(job.history[-1].sites["a"].metrics) == names
     assert not job.warnings
+
+
+def test_fit_leaves_the_last_rounds_metrics_in_the_final_evaluation():
+    errors = []
+
+    def script():
+        model, patched = Net([]), trainer(max_epochs=1)
+        fedjob.patch(patched)
+        while fedjob.is_running():
+            patched.validate(model, loader(), verbose=False)
+            patched.fit(model, loader(), loader())
+            errors.append(patched.callback_metrics["error"].item())
+
+    run(script, rounds=2)
+
+    first, last, final = errors
+    assert first != last == final

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from ..model import FLModel
 from ..training import random_state
@@ -18,6 +19,8 @@ from .data import Reader
 from .reference import Reference, has_implicit_reference
 from .round import Round
 from .zero import ZeroBackend
+
+_latest_outputs = WeakKeyDictionary[Any, Any]()  # of `train`, by client: a script may make a new trainer in each round
 
 
 class Tasks:
@@ -65,10 +68,14 @@ class Tasks:
             return self._predict(*args, **options)
 
     def train(self, resume_from_checkpoint: Any = None, *args: Any, **options: Any) -> Any:
-        """Train the global model for one round, and send the result."""
+        """Train the global model for one round, and send the result.
+
+        In a task without training, return the latest round's output, because the script may go on to read its metrics.
+        """
         from transformers.trainer_utils import TrainOutput
 
-        trainer, nothing = self._trainer, TrainOutput(self._trainer.state.global_step, 0.0, {})
+        trainer = self._trainer
+        latest = _latest_outputs.get(self._client) or TrainOutput(trainer.state.global_step, 0.0, {})
         if resume_from_checkpoint:
             why = "the weights come from the server, and the state of the last round is kept"
             raise ValueError(f"train(resume_from_checkpoint=…): {why}")
@@ -76,13 +83,14 @@ class Tasks:
         with random_state.preserved():
             received = self._receive()
         if received is None:
-            return nothing
+            return latest
         if self._client.get_task_name() == "validate":
             self._validate()
-            return nothing
+            return latest
         training = Round(trainer, self._exchange, received, self._reader, self._reporters, self._backend)
         with self._backend.training(), overridden(self, _busy=True), overridden(trainer.args, **self.limits):
             output = training.run(lambda checkpoint: self._train(checkpoint, *args, **options))
+        _latest_outputs[self._client] = output
         if self._reference is not None:
             training.state["start"] = self._reference.start
         if training.steps:

@@ -29,6 +29,7 @@ from .snapshot import Snapshot
 
 log = logging.getLogger("fedjob")
 _NO_STEP = "fit() took no step: the training data is empty, a limit is 0, or training_step skipped every batch"
+_METRIC_ATTRIBUTES = ("callback_metrics", "logged_metrics", "progress_bar_metrics")
 
 
 class _Site:
@@ -41,6 +42,7 @@ class _Site:
         self.states = callbacks.CallbackStates(client.warn)
         self.left: Left | None = None
         self.has_trained = False
+        self.fit_metrics: dict[str, dict[str, Any]] = {}  # by the trainer's attribute, after the latest round
         self._received: FLModel | None = None
         self._global: Snapshot | None = None  # until the training starts
         atexit.register(self.hooks.tear_down)
@@ -143,12 +145,17 @@ class Tasks:
         with self._steered(model, start, of_task=True, trains=True), overridden(client.scores, ignored=True):
             self._own["fit"](model, train_dataloaders, val_dataloaders, datamodule, **options)
         if rounds:
+            site.fit_metrics = {name: dict(getattr(trainer, name)) for name in _METRIC_ATTRIBUTES}
             self._send(rounds[0])
-        elif client.at_hand:
+            return
+        if client.at_hand:
             if self._exchange.should_evaluate(has_data=trainer.enable_validation):
                 data = train_dataloaders if is_a(train_dataloaders, "LightningDataModule") else datamodule
                 self.validate(model, val_dataloaders, datamodule=data)
             self._exchange.send_metrics()
+        # This call has cleared the trainer's metrics without training, and the script may go on to read them.
+        for name, metrics in site.fit_metrics.items():
+            getattr(trainer, name).update(metrics | getattr(trainer, name))
 
     def _round_length(self) -> Length:
         """Return the length of the next round, which follows the trainer's limits if the script has changed them."""
