@@ -101,7 +101,7 @@ def finish(task, add=1, **fields):
 
 def test_the_example_has_the_same_bytes_if_r_is_killed_once(new_job):
     need_r()
-    job = new_job("", **yaml.safe_load((EXAMPLE / "job.yaml").read_text())["spec"])
+    job = new_job("", evaluates_by_default=True, **yaml.safe_load((EXAMPLE / "job.yaml").read_text())["spec"])
     for name in ("fedjob.R", "train.R", "train.py"):
         shutil.copy(EXAMPLE / name, job.folder)
     undisturbed = job.run()

@@ -108,7 +108,7 @@ def test_without_a_terminal_a_run_prints_plain_lines(undisturbed: Started) -> No
 
 
 def test_with_json_stdout_is_one_document_and_the_lines_go_to_stderr(new_job: Callable[..., Job]) -> None:
-    job = new_job(SCRIPT, "a", workflow={"rounds": 2})
+    job = new_job(SCRIPT, "a", workflow={"rounds": 2}, evaluates_by_default=True)
     command = [sys.executable, "-m", "fedjob.cli.main", "run", "--set", "workflow.rounds=1", "-o", "json"]
     done = subprocess.run(command, cwd=job.folder, capture_output=True, text=True, timeout=60, check=True)
     found = json.loads(done.stdout)
@@ -118,7 +118,7 @@ def test_with_json_stdout_is_one_document_and_the_lines_go_to_stderr(new_job: Ca
     }  # fmt: skip
     assert {name: found[name] for name in ("job", "state", "model", "rounds", "totalRounds", "metrics")} == {
         "job": "job", "state": "Complete", "model": "runs/job-01/model.safetensors", "rounds": 1, "totalRounds": 1,
-        "metrics": {},  # this job has no final evaluation
+        "metrics": {"mean": 0.5},
     }  # fmt: skip
     assert "job job complete  RoundsCompleted" in done.stderr
 
