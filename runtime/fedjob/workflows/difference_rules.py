@@ -175,6 +175,14 @@ def has_other_population(site: str, columns: Sequence[Profiles]) -> bool:
     return any(gap >= 2 for gap in gaps) or sum(gap >= 1 for gap in gaps) >= max(2, len(gaps) / 5)
 
 
+def may_be_other_population(a: Profile, b: Profile) -> bool:
+    """Return whether two columns differ by no more than a skewed quantity can, as creatinine does under dialysis."""
+    if not (a.mean * b.mean > 0 and a.deviation > 0 and b.deviation > 0) or is_binary(a):
+        return False
+    factor = max(a.mean / b.mean, b.mean / a.mean)
+    return 3 <= factor < 15 and measure_gap(a, b) < 5
+
+
 def _others(site: str, column: Profiles) -> list[Profile]:
     return [own for other, own in column.items() if other != site and own.deviation > 0]
 

@@ -112,6 +112,28 @@ def test_reversed_codes_with_equal_shares_are_found_by_their_associations(family
     assert said.count("site: c") == said.count("site: ") == 1
 
 
+def draw_renal_patients(family, seed, median):
+    """Return a table whose risk follows the logarithm of creatinine, so that its slope is lower where it is high."""
+    random = np.random.default_rng(seed)
+    creatinine = random.lognormal(np.log(median), 0.3, 1500)
+    risk = 1.1 * np.log(creatinine) - 1
+    months = random.exponential(12 * np.exp(-risk))
+    outcome = {"Linear": risk + random.normal(size=1500), "Logistic": risk + random.logistic(size=1500) > 0}
+    return pd.DataFrame(
+        {"creatinine": creatinine, "months": months.clip(max=12), "y": outcome.get(family, months < 12)}
+    )
+
+
+@pytest.mark.parametrize("family", ["Linear", "Logistic", "Cox"])
+@pytest.mark.parametrize("factor", [7, 10])
+def test_the_outcomes_tell_a_dialysis_center_from_another_unit(family, factor):
+    options = describe_model(family, predictors=[{"name": "creatinine"}])
+    tables = {site: draw_renal_patients(family, seed, 1) for seed, site in enumerate("abc")}
+    assert run({**tables, "c": draw_renal_patients(family, 2, factor)}, options).warnings == ()
+    tables["c"] = tables["c"].assign(creatinine=lambda t: factor * t.creatinine)
+    assert "site: c, column: creatinine}" in fail(tables, options)
+
+
 def test_sites_with_the_same_rows_fail_the_job():
     tables, options = hospitals("Linear"), describe_model("Linear")
     assert "a, c have the same rows" in fail({**tables, "c": tables["a"][::-1]}, options)

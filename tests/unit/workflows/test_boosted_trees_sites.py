@@ -148,6 +148,16 @@ def test_sites_with_a_third_each_of_the_only_feature_raise_no_alarm(seed):
     assert not differences(run(sites, {"bins": 256}, rounds=1)[0])
 
 
+def test_labels_that_follow_tenfold_values_show_that_they_are_real():
+    sites = hospitals()
+    tenfold = changed(sites["c"], creatinine=lambda t: 10 * t.creatinine)
+    with pytest.raises(fedjob.JobFailed, match="site: c, column: creatinine"):
+        run({**sites, "c": tenfold}, FINE, rounds=1)
+    sicker = tenfold["labels"] | (np.arange(len(tenfold["labels"])) % 4 > 0)
+    result, _ = run({**sites, "c": {**tenfold, "labels": sicker}}, FINE, rounds=1)
+    assert differences(result) == [("creatinine", "Larger", ("c",))]
+
+
 def test_labels_in_another_unit_are_named():
     sites = hospitals("Regression")
     sites["a"] = sites["a"] | {"labels": sites["a"]["labels"] / 18}

@@ -76,7 +76,11 @@ def judge_features(
         at = list(columns).index(each.column)
         usual = [own for site, own in relations.items() if site not in each.sites]
         odd = [site for site in each.sites if site in relations]
-        if each.kind == rules.PLACEHOLDER or not usual:
+        if (
+            each.kind == rules.PLACEHOLDER
+            or not usual
+            or (odd and all(_has_real_values(site, columns[each.column], relations, usual, at) for site in odd))
+        ):
             distorts = False
         elif each.distorts:
             distorts = _matters(usual, at) or _matters([relations[site] for site in odd], at)
@@ -128,6 +132,20 @@ def _matters(sites: Sequence[Relations], at: int) -> bool:
         return False
     scores = sum(math.sqrt(own.rows) * np.stack([own.trends[:, at], own.bends[:, at]]) for own in sites)
     return bool(np.abs(scores).max() >= _CLEAR * math.sqrt(len(sites)))
+
+
+def _has_real_values(
+    site: str, column: rules.Profiles, relations: Mapping[str, Relations], usual: Sequence[Relations], at: int
+) -> bool:
+    """Return whether a site's labels differ as its far values of a feature predict, which another unit would not do."""
+    typical = max((own for other, own in column.items() if other != site), key=lambda own: own.count)
+    if not rules.may_be_other_population(column[site], typical):
+        return False
+    means = np.median([other.means for other in usual], axis=0)
+    deviations = np.median([other.deviations for other in usual], axis=0)
+    trends = np.median([other.trends[:, at] for other in usual], axis=0)
+    direction = np.sign(trends * (column[site].mean - typical.mean))
+    return bool((direction * (relations[site].means - means) > _LIKE_LABELS * deviations).any())
 
 
 def _is_recoded(kind: str, own: Relations, usual: Sequence[Relations], at: int) -> bool:

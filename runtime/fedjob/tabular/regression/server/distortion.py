@@ -80,7 +80,10 @@ def _distorts(
     other_columns: Sequence[Mapping[str, Profile]],
     refits: _Refits,
 ) -> bool:
-    evidence = refits.weigh(_propose(difference, odd, usual, column, refits), difference)
+    recodings = _propose(difference, odd, usual, column, refits)
+    if refits.weigh_rivals(recodings) > (_PROOF if difference.distorts else _DOUBT):
+        return False
+    evidence = refits.weigh(recodings, difference)
     if difference.distorts:
         is_mistake = evidence > -_PROOF or difference.kind not in (rules.LARGER, rules.SMALLER)
     elif all(rules.has_other_population(site, other_columns) for site in odd):
@@ -124,6 +127,8 @@ class _Refits:
         # The sums of the fit within sites are nearer to each site's own maximum.
         self._sums = {site: sums for fit in fits for site, sums in fit.by_site.items()}
         self._dispersions = {site: self._find_dispersion(site) for site in self.sites}
+        unit = math.sqrt(median(self._dispersions.values())) if options.family == "Linear" else 1
+        self._level_spread = _LEVEL_SPREAD * unit
 
     def weigh(self, recodings: Mapping[str, Recoding], difference: Difference) -> float:
         """Return twice the log of the Bayes factor for some sites' mistakes, against the data as they are."""
@@ -131,8 +136,7 @@ class _Refits:
             return 0.0
         spread = math.inf
         if self._shares_intercept and all(each.explains_level for each in recodings.values()):
-            unit = math.sqrt(median(self._dispersions.values())) if self.options.family == "Linear" else 1
-            spread = _LEVEL_SPREAD * unit
+            spread = self._level_spread
         evidence = self._integrate(recodings, spread) - self._integrate({}, spread)
 
         # A mistake changes an effect by a definite factor. An effect that is only halfway there may well be real.
@@ -141,6 +145,17 @@ class _Refits:
         against = self._integrate(halfway, math.inf) - self._integrate(recodings, math.inf)
         tolerance = 0 if difference.kind == rules.REVERSED else _DOUBT
         return min(evidence, 0) if against > tolerance else evidence
+
+    def weigh_rivals(self, recodings: Mapping[str, Recoding]) -> float:
+        """Return twice the log of the Bayes factor for real values, against some sites' mistakes.
+
+        Another unit leaves a site's outcomes like the others'. At a dialysis center, they follow the high creatinine.
+        """
+        rivals = list(zip(*(each.rivals for each in recodings.values()), strict=False))
+        if not rivals:
+            return 0.0
+        best = max(self._integrate(dict(zip(recodings, each, strict=True)), self._level_spread) for each in rivals)
+        return best - self._integrate(recodings, self._level_spread)
 
     def moves(self, column: str, kept: Sequence[str], material: float) -> bool:
         """Return whether an estimate that depends on a column differs between all sites and some of them."""
@@ -175,10 +190,19 @@ class _Refits:
         parts = []
         for site, sums in self._sums.items():
             own = quadratics.expand(sums, has_intercept=self.options.has_intercept)
+            if not self.options.has_intercept and spread < math.inf:
+                own += self._observe_hazard(site)
             own = own.divide(self._dispersions[site]).free_intercept(spread)
             recoding = recodings.get(site)
             parts.append(own.substitute(recoding.matrix, recoding.shift) if recoding else own)
         return quadratics.add_up(parts).integrate()
+
+    def _observe_hazard(self, site: str) -> quadratics.Quadratic:
+        """Return what the share of events says of a site's level in a Cox model, if sites follow patients equally long."""
+        survey = self.sample.by_site[site]
+        share = (survey.events + 0.5) / (survey.rows + 1)
+        means = survey.compute_moments()[0][: len(self.sample.terms)]
+        return quadratics.observe_level(math.log(-math.log1p(-share)), means, survey.events)
 
     def _find_dispersion(self, site: str) -> float:
         """Return how many times more a site's score varies than its information says."""

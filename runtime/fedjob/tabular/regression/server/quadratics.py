@@ -87,6 +87,13 @@ def expand(sums: SiteSums, *, has_intercept: bool) -> Quadratic:
     return Quadratic(0.0, gradient, information, _RIDGE * np.abs(information.diagonal()))
 
 
+def observe_level(level: float, means: Block, information: float) -> Quadratic:
+    """Return the log-likelihood of a site's linear predictor at the means of its centred columns."""
+    row = np.append(1.0, means)
+    matrix = information * np.outer(row, row)
+    return Quadratic(0.0, information * level * row, matrix, _RIDGE * matrix.diagonal())
+
+
 def add_up(quadratics: Iterable[Quadratic]) -> Quadratic:
     """Return the log-likelihood of several sites. There must be one."""
     return reduce(add, quadratics)

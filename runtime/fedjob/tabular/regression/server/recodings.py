@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations
 from typing import Final
 
@@ -19,6 +19,8 @@ from .sample import Sample
 
 _LIKE_SPREAD: Final = 1.5  # ratio of standard deviations that sites with the same unit reach
 _FARTHEST_POPULATION: Final = 10  # standard deviations between the means of two real populations
+_LARGEST_REAL_FACTOR: Final = 50  # between the means of two real populations
+_CURVES: Final = (0.5, 1)  # shares of the difference in the outcome that a logarithmic effect would give
 
 
 @dataclass(frozen=True)
@@ -27,11 +29,13 @@ class Recoding:
 
     θ: the true coefficients of the centred columns, after an intercept.
     explains_level: whether the mistake also predicts the site's intercept.
+    rivals: what real values would give if their effect flattens: a lower slope too, but other outcomes.
     """
 
     matrix: Block
     shift: float = 0.0
     explains_level: bool = True
+    rivals: tuple[Recoding, ...] = ()
 
 
 def propose_recoding(
@@ -56,8 +60,14 @@ def propose_recoding(
         return None
     origin = 2 * math.floor(own.mean) + 1 if difference.kind == rules.REVERSED else usual.mean - factor * own.mean
     at = 1 + sample.terms.index(column)
-    identity[at, [0, at]] = origin, factor
-    return _recode_columns(identity, sample)
+    recoding = _recode_column(at, origin, factor, sample)
+    if not is_rescaled or max(factor, 1 / factor) >= _LARGEST_REAL_FACTOR:
+        return recoding
+    rise = -usual.mean * math.log(factor)
+    rivals = [_recode_column(at, origin + share * rise, factor, sample) for share in _CURVES]
+    if rules.may_be_other_population(own, usual):  # the effect may even have reached a plateau
+        rivals += [_recode_column(at, usual.mean + share * rise, 0, sample) for share in _CURVES]
+    return replace(recoding, rivals=tuple(rivals))
 
 
 def propose_swap(difference: Difference, predictor: Predictor, sample: Sample) -> Recoding | None:
@@ -92,6 +102,13 @@ def _find_factor(kind: str, own: Profile, usual: Profile) -> float | None:
     # Another origin leaves the spread alone, so a nearby range with another spread is that of other patients.
     is_population = kind == rules.SHIFTED and rules.measure_gap(own, usual) < _FARTHEST_POPULATION
     return None if is_population else ratio
+
+
+def _recode_column(at: int, origin: float, factor: float, sample: Sample) -> Recoding:
+    """Return the recoding of a site whose true values in one column are `origin + factor *` the recorded ones."""
+    matrix = np.eye(1 + len(sample.terms))
+    matrix[at, [0, at]] = origin, factor
+    return _recode_columns(matrix, sample)
 
 
 def _recode_columns(matrix: Block, sample: Sample) -> Recoding:
