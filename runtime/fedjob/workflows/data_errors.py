@@ -37,9 +37,13 @@ class _Conversion:
 
 _CONVERSIONS: Final = (
     *(_Conversion(10.0**power) for power in (1, 2, 3, 6)),
-    *(_Conversion(factor) for factor in (12, 30.44, 60, 365.25, 3600)),  # durations
-    *(_Conversion(factor) for factor in (17.1, 18.02, 38.67, 88.4)),  # bilirubin, glucose, cholesterol, creatinine
-    _Conversion(24, least_variation=0.5),  # from days to hours, but not from a newborn's weight to an adult's
+    *(_Conversion(factor, means=(-120, 120)) for factor in (12, 30.44, 60)),  # durations
+    *(_Conversion(factor) for factor in (365.25, 3600)),
+    # Bilirubin, glucose, cholesterol and creatinine.
+    *(_Conversion(factor, means=(0, 30)) for factor in (17.1, 18.02, 38.67, 88.4)),
+    _Conversion(
+        24, means=(0, 120), least_variation=0.5
+    ),  # from days to hours, not from a newborn's to an adult's weight
     _Conversion(2.205, means=(50, 130)),  # an adult's weight, from kilograms to pounds
     _Conversion(2.54, means=(55, 75)),  # an adult's height, from inches to centimeters
     _Conversion(1.8, 32, means=(35, 40)),  # body temperature, from °C to °F
@@ -64,6 +68,8 @@ def find_error(own: Profile, usual: Sequence[Profile]) -> Error | None:
         return None
     if _is_constant(own):
         return _explain_constant(own.mean, usual)
+    if _is_standardized(own) != all(map(_is_standardized, usual)):
+        return Error("is on another scale, as only some sites have standardized it,")
     return _find_marker(own, usual) or _find_shifted_codes(own, usual) or _find_other_unit(own, usual)
 
 
@@ -93,7 +99,14 @@ def _is_constant(profile: Profile) -> bool:
     return profile.deviation <= 1e-6 * abs(profile.mean)  # allows for the rounding of float32
 
 
-def _excludes_zero(profile: Profile) -> bool:
+def _is_standardized(profile: Profile) -> bool:
+    """Return whether mean and standard deviation are far nearer to 0 and 1 than those of a sample come by chance."""
+    is_centred = abs(profile.mean) * math.sqrt(profile.count) < 0.01
+    return is_centred and abs(profile.deviation - 1) < 0.001 + 1 / profile.count
+
+
+def excludes_zero(profile: Profile) -> bool:
+    """Return whether a column lies so far above 0 that this is no plausible value."""
     return profile.mean > _BOUNDED * profile.deviation and not is_binary(profile)
 
 
@@ -112,7 +125,7 @@ def _explain_constant(value: float, usual: Sequence[Profile]) -> Error | None:
     if value <= -99 and -value in NINES:
         return Error("has only a marker for missing values")
     if not _is_constant(typical) and value == 0:
-        is_marker = all(map(_excludes_zero, usual))
+        is_marker = all(map(excludes_zero, usual))
         return Error("has only 0, apparently for missing values,", needs_like_sites=True) if is_marker else None
 
     small, large = sorted((abs(value), abs(typical.mean)))
@@ -134,7 +147,7 @@ def _agree(usual: Sequence[Profile], factor: float) -> bool:
 
 def _find_marker(own: Profile, usual: Sequence[Profile]) -> Error | None:
     """Return a marker such as 0 or -999 among values that are far above 0 elsewhere."""
-    if not all(map(_excludes_zero, usual)):
+    if not all(map(excludes_zero, usual)):
         return None
     if own.marker is not None:
         return Error(f"has the value {own.marker:g}, apparently for missing values,", needs_like_sites=True)

@@ -18,9 +18,10 @@ from .profiles import NINES, Profile
 
 MISSING, CONSTANT, CODES, PLACEHOLDER = "Missing", "Constant", "Codes", "Placeholder"
 LARGER, SMALLER, SHIFTED, WIDER, NARROWER, REVERSED = "Larger", "Smaller", "Shifted", "Wider", "Narrower", "Reversed"
-OTHER_CONSTANT, SAME_ROWS = "OtherConstant", "SameRows"
+OTHER_CONSTANT, SAME_ROWS, SCATTERED = "OtherConstant", "SameRows", "Scattered"
 _FEWEST, _MANY = 10, 30  # values: for any comparison, and for one of shares
 _MOST_CODES = 10
+_MOST_RANGES = 3  # of a column: the usual one, that of another population, and that of a mistake
 _ERRORS = 3  # standard errors by which a difference must exceed its threshold
 _CERTAIN = 4.5  # standard errors that chance does not reach, even in thousands of tries
 _LEANING = 1  # standard errors by which a site counts for one of two opposite sides
@@ -435,6 +436,9 @@ def _far_apart(profiles: Profiles) -> Iterator[Finding]:
     by_size = sorted(varying, key=lambda site: -varying[site].count)
     groups = _groups(by_size, lambda a, b: not _contrast(varying[a], varying[b], errors=0))
     if len(groups) < 2:
+        return
+    if len(groups) > _MOST_RANGES and 2 * len(groups[0]) <= len(varying):  # as with the populations of countries
+        yield SCATTERED, sorted(varying)
         return
     members = [varying[site] for site in groups[0]]
     middle = sorted(members, key=lambda own: own.deviation)[len(members) // 2]

@@ -26,6 +26,7 @@ _FACTS = {
     rules.LARGER: "has much larger values",
     rules.SMALLER: "has much smaller values",
     rules.SHIFTED: "has values in another range",
+    rules.SCATTERED: "has no common range",
     rules.WIDER: "has a much wider spread",
     rules.NARROWER: "has a much narrower spread",
     rules.REVERSED: "has the opposite shares of its two values",

@@ -134,6 +134,30 @@ def test_the_outcomes_tell_a_dialysis_center_from_another_unit(family, factor):
     assert "site: c, column: creatinine}" in fail(tables, options)
 
 
+@pytest.mark.parametrize(("privacy", "entry"), [({}, "site: a, column: years}"), ({"privacy": MASKS}, "at 3 sites")])
+def test_a_marker_that_all_sites_share_fails_the_job_unless_an_indicator_absorbs_it(privacy, entry):
+    tables = {site: t.assign(unknown=t.index % 9 == 0) for site, t in hospitals("Linear").items()}
+    tables = {site: t.assign(years=t.years.mask(t.unknown, -99)) for site, t in tables.items()}
+    predictors = [{"name": "years"}, {"name": "unknown"}]
+    assert entry in fail(tables, describe_model("Linear", predictors=predictors[:1]), **privacy)
+    assert run(tables, describe_model("Linear", predictors=predictors), **privacy).warnings == ()
+
+
+@pytest.mark.parametrize(("family", "column", "factor"), [("Cox", "age", 12), ("Poisson", "years", 365)])
+def test_under_masks_a_site_finds_its_own_unit_and_stays_unnamed(family, column, factor):
+    tables, options = study(family), describe_model(family)
+    tables["c"][column] *= factor
+    assert fail(tables, options, privacy=MASKS).endswith(f"[{{reason: SitesDiffer, column: {column}}}]")
+    result = run(tables, options, privacy=MASKS, accept=[Acceptance(reason="SitesDiffer", column=column)])
+    assert f"Caution: {column!r} has another unit" in table_of(result.history).note
+
+
+def test_low_values_that_only_resemble_a_marker_complete():
+    tables, options = study("Linear"), describe_model("Linear")
+    tables["c"] = tables["c"].assign(age=lambda t: t.age.mask(t.index % 3 == 0, 1 + t.index % 4))
+    assert run(tables, options).warnings == ()
+
+
 def test_sites_with_the_same_rows_fail_the_job():
     tables, options = hospitals("Linear"), describe_model("Linear")
     assert "a, c have the same rows" in fail({**tables, "c": tables["a"][::-1]}, options)

@@ -16,6 +16,7 @@ _WORDS = {
     "Larger": "much larger",
     "Smaller": "much smaller",
     "Shifted": "other range",
+    "Scattered": "own range",
     "Wider": "much wider",
     "Narrower": "much narrower",
     "SameRows": "same rows",

@@ -17,7 +17,8 @@ import numpy as np
 from ...api.limits import ANSWER_TEXT
 from ...api.v1alpha1.workflows.statistics import LARGEST
 from ...tensors.tree import Block
-from . import grids, placeholders
+from .. import placeholders
+from . import grids
 
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
 WHOLE, NOT_NEGATIVE, AT_MOST_ONE = TRAITS = ("whole", ">=0", "<=1")

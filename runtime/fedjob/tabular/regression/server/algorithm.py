@@ -19,6 +19,7 @@ from .differences import Findings, find_differences
 from .disclosure import check_cells, check_pooled_design, explain_unsafe_covariance
 from .distortion import judge
 from .fitting import Fit, fit_model
+from .mistakes import ask_for_mistakes
 from .sample import Sample, ask_for_sample
 from .within_sites import NO_MAXIMUM, NotEstimable, fit_within_sites
 
@@ -48,6 +49,12 @@ def server(peers: ServerPeers, s: State, w: Regression, *, masked: bool = False)
 def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions, quorum: int) -> Details:
     sample = ask_for_sample(cohort, options)
     findings = find_differences(cohort, sample, options)
+    if options.is_pooled:
+        check_pooled_design(cohort, sample, options)
+    check_cells(sample, options)
+    # This follows the checks, since the request can have pooled moments.
+    mistakes, findings = ask_for_mistakes(cohort, sample, findings, options)
+    peers.require_accepted(*mistakes)
     fit = _fit_pooled(peers, cohort, sample, findings, options)
     withheld = explain_unsafe_covariance(cohort, sample, options)
     within, why_not_within = _fit_within(cohort, sample, fit, options, quorum)
@@ -57,6 +64,7 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions, quo
     if empty := describe_empty_sites(sample, fit):
         peers.warn("PartialStatistics", f"{empty}; check that every site has the model's columns")
     accepted = [each.message for each in comparison.differences if each.distorts] if comparison else []
+    accepted += [each.message for each in mistakes]
     table = tabulate(fit, sample, options, omitted, accepted)
     estimates = summarize(table, fit, sample, options, omitted, withheld, accepted)
     if within:
@@ -69,9 +77,6 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions, quo
 def _fit_pooled(
     peers: ServerPeers, cohort: Cohort, sample: Sample, findings: Findings, options: RegressionOptions
 ) -> Fit:
-    if options.is_pooled:
-        check_pooled_design(cohort, sample, options)
-    check_cells(sample, options)
     try:
         return fit_model(cohort, sample, options)
     except JobFailed as e:

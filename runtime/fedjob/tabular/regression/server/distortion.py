@@ -44,9 +44,10 @@ def judge(
         return []
     refits = _Refits(sample, fits, options)
     mistaken = {each.column for each in differences if each.distorts}
+    scattered = {each.column for each in differences if each.kind == rules.SCATTERED}
     judged = []
     for each in differences:
-        if each.kind == rules.SAME_ROWS:
+        if each.kind == rules.SAME_ROWS or each.column in scattered:
             judged.append(each)
             continue
         named = {site for other in differences if other.column == each.column for site in other.sites}

@@ -19,7 +19,7 @@ from ....workflows.peers import Message
 from ...sums.cohort import ALL_SITES, Cohort
 from ..leverage import ROWS_PER_PARAMETER
 from ..sums import Survey, Totals
-from ..tasks import OFFERS_RESIDUALS, TERMS, Request, TermNames
+from ..tasks import FINDS_MISTAKES, OFFERS_RESIDUALS, TERMS, Request, TermNames
 
 
 @dataclass(frozen=True)
@@ -29,6 +29,7 @@ class Sample:
     terms: names of the design's columns, without the intercept. centres: of these and of the further columns.
     survey: of all sites. by_site: each site's own survey; empty under masks.
     offers_residuals: whether every site does; see `RegressionOptions.adapts_errors`.
+    finds_mistakes: whether every site looks for them in its own columns.
     """
 
     terms: tuple[str, ...]
@@ -37,6 +38,7 @@ class Sample:
     survey: Survey
     by_site: Mapping[str, Survey]
     offers_residuals: bool
+    finds_mistakes: bool
 
 
 def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
@@ -62,7 +64,8 @@ def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
             cohort.reject(site, "its survey is no sum over rows")
     _check_encodings(survey, by_site, len(cohort.sites))
     offers_residuals = all(answer.meta.get(OFFERS_RESIDUALS) is True for answer in answers.values())
-    return Sample(terms, totals, centres, survey, by_site, offers_residuals)
+    finds_mistakes = all(answer.meta.get(FINDS_MISTAKES) is True for answer in answers.values())
+    return Sample(terms, totals, centres, survey, by_site, offers_residuals, finds_mistakes)
 
 
 def _agree_on_script_terms(

@@ -21,10 +21,11 @@ from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
 from .. import covariance, leverage
 from ..sums import Derivatives, Survey, pack_triangle, sum_products
-from ..tasks import OFFERS_RESIDUALS, TERMS, Request
+from ..tasks import FINDS_MISTAKES, OFFERS_RESIDUALS, TERMS, Request
 from .cells import count_cells
 from .design import Design, add_intercept
 from .disclosure import allows_covariance, check_disclosure, score_events
+from .mistakes import find_mistakes
 from .reading import read_design
 from .terms import MakeTerms
 
@@ -57,7 +58,7 @@ class Participant(Member[Request]):
     def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design) -> None:
         options = design.options
         checks = 2 * len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0  # of design and covariance
-        requests = 4 + checks + options.max_iterations  # with the totals, the survey and two fits' residuals
+        requests = 5 + checks + options.max_iterations  # with totals, survey, mistakes and two fits' residuals
         super().__init__(config, keyring, Request, design.digest, requests)
         self._design = design
         self._options = options
@@ -80,6 +81,8 @@ class Participant(Member[Request]):
         can_check = covariance.can_check(options.family, len(self._design.matrix), self._design.rows)
         if request.of_covariance and not (can_check and request.subject in _OF_LEVERAGE):
             return "a check of the covariance that the job does not need"
+        if len(request.moments) not in (0, len(self._design.matrix) + len(options.further_columns)):
+            return "a comparison of other columns than those of spec.workflow.options"
         is_too_large = max(len(request.coefficients), len(request.own_effects)) > REGRESSION_PARAMETERS.value
         if is_too_large or (len(request.centres), len(request.coefficients)) != self._find_lengths(request):
             return "another model than that of spec.workflow.options"
@@ -89,7 +92,7 @@ class Participant(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            meta: dict[str, object] = {TERMS: list(self._design.script_terms)}
+            meta: dict[str, object] = {TERMS: list(self._design.script_terms), FINDS_MISTAKES: True}
             if self._options.adapts_errors:
                 meta[OFFERS_RESIDUALS] = True
             return self.report_present(task, parts, self._design.rows, **meta)
@@ -100,6 +103,8 @@ class Participant(Member[Request]):
         columns = len(self._design.matrix)
         if request.subject in ("Survey", *_OF_LEVERAGE):
             return columns + len(self._options.further_columns), 0
+        if request.subject == "Mistakes":
+            return 0, 0
         if request.subject or request.iteration:
             return columns, self._design.parameters + len(request.own_effects)
         return 0, 0
@@ -107,6 +112,8 @@ class Participant(Member[Request]):
     def _add_up(self, request: Request) -> Block:
         if request.subject == "Survey":
             return self._survey(request).flatten()
+        if request.subject == "Mistakes":
+            return find_mistakes(self._design, request.moments if self.is_masked else ()).ravel()
         if request.subject in _OF_LEVERAGE:
             return self._check_leverage(request)
         if request.subject or request.iteration:

@@ -5,9 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal
 
-# In the meta of a site's enrolment: whether it answers "ranks" in the second round, and "markers".
+from ....privacy.secure_aggregation.roster import to_json
+from ...own_comparison import Pooled
+
+# In the meta of a site's enrolment: whether it answers "ranks" in the second round, and "mistakes".
 RANKS_ALL: Final = "ranksAll"
-FINDS_MARKERS: Final = "findsMarkers"
+FINDS_MISTAKES: Final = "findsMistakes"
 
 
 @dataclass(frozen=True)
@@ -15,14 +18,20 @@ class Request:
     """A request for one sum.
 
     subject: "sites" counts the sites with rows, and "copies" those that have the same rows as all others.
-    "markers" counts, for each numeric feature, the sites that have a marker for missing values such as -999.
+    "mistakes" counts, for each numeric feature, the sites that have a marker for missing values such as -999, and the
+    votes of `own_comparison`. moments: for "mistakes", the published ones of each numeric feature.
     checksum: for "copies", the sum of all sites' checksums. ranges: for "histograms", that of each numeric feature.
     level, prefixes: for "ranks", the intervals to divide in each of `ranks.list_samples`, or in the second round in
     each numeric feature.
     """
 
-    subject: Literal["sites", "copies", "markers", "totals", "ranks", "histograms"] = "sites"
+    subject: Literal["sites", "copies", "mistakes", "totals", "ranks", "histograms"] = "sites"
     checksum: int = 0
     ranges: tuple[tuple[float, float], ...] = ()
     level: int = 0
     prefixes: tuple[tuple[int, ...], ...] = ()
+    moments: tuple[Pooled, ...] = ()
+
+    def encode(self) -> bytes:
+        """Return its bytes. Without moments they are the same in every release, as a site may have recorded them."""
+        return to_json({name: value for name, value in vars(self).items() if value or name != "moments"})

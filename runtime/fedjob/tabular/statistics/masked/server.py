@@ -13,20 +13,18 @@ from typing import Any
 from ....api.defects import Defect
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.statistics import Statistics, StatisticsOptions
-from ....base.text.formatting import plural
 from ....errors import JobFailed
-from ....privacy.secure_aggregation.roster import to_json
-from ....telemetry.records import Details, FeatureStatistics
+from ....telemetry.records import Details, FeatureStatistics, Moments
 from ....tensors.tree import Block
 from ....workflows.peers import ServerPeers
-from ... import comparison
+from ... import comparison, own_comparison
 from ...sums.cohort import ALL_SITES, Cohort, Query
 from ...sums.tasks import SUM
 from .. import grids, histograms, quantiles, summaries
 from ..state import State
 from ..table_one import layout, markers, pooling
 from . import ranks, release, totals
-from .requests import FINDS_MARKERS, RANKS_ALL, Request
+from .requests import FINDS_MISTAKES, RANKS_ALL, Request
 
 
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
@@ -38,14 +36,14 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 
 def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
-    enrolled = cohort.enrol(to_json(Request()))
+    enrolled = cohort.enrol(Request().encode())
     _check_sites(peers, cohort, options)
     copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
     pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
     features = release.describe_features(pooled, options, cohort.sites)
     peers.require_accepted(*_find_unlike_types(features))
-    if number == 0 and features and all(each.meta.get(FINDS_MARKERS) for each in enrolled.values()):
-        peers.require_accepted(*_find_markers(cohort, features))
+    if number == 0 and features and all(each.meta.get(FINDS_MISTAKES) for each in enrolled.values()):
+        peers.require_accepted(*_find_mistakes(cohort, features))
 
     tables = []
     if number == 0 and options.has_table_one:
@@ -81,13 +79,17 @@ def _find_unlike_types(features: Sequence[FeatureStatistics]) -> Iterator[Defect
             yield Defect("SitesDiffer", what, names=(feature.name,))
 
 
-def _find_markers(cohort: Cohort, features: Sequence[FeatureStatistics]) -> Iterator[Defect]:
-    """Yield a defect for each feature with a marker for missing values. The sum does not tell at which site."""
-    counts = _add_up(cohort, Request("markers"), len(features))
-    for feature, count in zip(features, counts, strict=True):
-        if count:
-            what = f"{feature.name!r} has a marker for missing values, such as -999, at {plural(int(count), 'site')}"
-            yield Defect("SitesDiffer", what, names=(feature.name,))
+def _find_mistakes(cohort: Cohort, features: Sequence[FeatureStatistics]) -> list[Defect]:
+    """Return a defect for each feature in which a site finds a mistake. The sums do not tell which site."""
+    request = Request("mistakes", moments=tuple(_list_moments(each.overall) for each in features))
+    sums = _add_up(cohort, request, 1 + own_comparison.VOTES, len(features))
+    return own_comparison.describe_verdicts([each.name for each in features], sums[0], sums[1:])
+
+
+def _list_moments(moments: Moments | None) -> own_comparison.Pooled:
+    if moments is None:
+        return own_comparison.WITHHELD
+    return moments.count, moments.mean, moments.variance * (moments.count - 1)
 
 
 def _add_quartiles(cohort: Cohort, columns: Sequence[dict[str, Any]], options: StatisticsOptions) -> None:
@@ -133,5 +135,5 @@ def _add_histograms(
 
 
 def _add_up(cohort: Cohort, request: Request, *shape: int) -> Block:
-    sums = dict(cohort.collect(Query(SUM, to_json(request)), shape, lambda found: bool((found >= 0).all())))
+    sums = dict(cohort.collect(Query(SUM, request.encode()), shape, lambda found: bool((found >= 0).all())))
     return sums[ALL_SITES]

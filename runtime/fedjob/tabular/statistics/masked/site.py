@@ -15,12 +15,13 @@ from ....tensors.tree import Block
 from ....workflows.encodings import opaque
 from ....workflows.peers import Message
 from ....workflows.requests import ANSWER
+from ... import own_comparison, placeholders
 from ...sums.member import Member
 from ...sums.tasks import ENROL
-from .. import grids, histograms, placeholders, summaries
+from .. import grids, histograms, summaries
 from ..rows import Rows, read_rows
 from . import ranks, totals
-from .requests import FINDS_MARKERS, RANKS_ALL, Request
+from .requests import FINDS_MISTAKES, RANKS_ALL, Request
 
 
 class Contributor(Member[Request]):
@@ -53,6 +54,8 @@ class Contributor(Member[Request]):
             return "more rounds than spec.workflow.rounds"
         if request.subject == "ranks" and not self._are_quantiles(task.round, request):
             return "other quantiles than those of spec.workflow.options"
+        if request.subject == "mistakes" and len(request.moments) != len(self._options.numeric_features):
+            return "other features than those of spec.workflow.options"
         if request.subject == "histograms":
             is_allowed = task.round == 1 and histograms.are_allowed(request.ranges, self._options)
             return "" if is_allowed else "other histograms than those of spec.workflow.options"
@@ -62,7 +65,7 @@ class Contributor(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True, FINDS_MARKERS: True})
+            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True, FINDS_MISTAKES: True})
         name = f"ranks {request.level}" if request.subject == "ranks" else request.subject
         return self.report_sums(task, name, self._add_up(task.round, request).astype(np.int64))
 
@@ -79,10 +82,8 @@ class Contributor(Member[Request]):
                 return np.array([not np.isnan(self._rows.groups).all()])
             case "copies":
                 return np.array([self._is_diverse and self.is_copy_of_all(request.checksum)])
-            case "markers":
-                columns = self._rows.select_numeric(self._options)
-                min_count = self._options.min_count
-                return np.array([placeholders.has_certain_marker(each.values, min_count) for each in columns])
+            case "mistakes":
+                return self._find_mistakes(request)
             case "totals":
                 return self._encode_totals()
             case "ranks":
@@ -92,6 +93,12 @@ class Contributor(Member[Request]):
                 edges = [np.linspace(low, high, self._options.bins + 1) for low, high in request.ranges]
                 columns = self._rows.select_numeric(self._options)
                 return np.array([summaries.tally(each.values, own) for each, own in zip(columns, edges, strict=True)])
+
+    def _find_mistakes(self, request: Request) -> Block:
+        columns = [each.values for each in self._rows.select_numeric(self._options)]
+        min_count = self._options.min_count
+        markers = [placeholders.has_certain_marker(values, min_count) for values in columns]
+        return np.vstack([markers, own_comparison.vote(columns, request.moments, min_count)])
 
     def _encode_totals(self) -> Block:
         parts = [np.array([np.isnan(self._rows.groups).sum()])]
