@@ -193,6 +193,24 @@ def test_a_first_look_at_a_table_does_not_count(run, wards):
         run(prepare, ROWS.assign(ward=[wards[0], "urology", wards[2]]), ROWS.assign(ward=wards))
 
 
+@pytest.mark.parametrize("looks_first", [True, False])
+@pytest.mark.parametrize("label", [[], ["died"]], ids=["features", "with the label"])
+def test_a_look_at_a_sites_top_features_does_not_count_although_a_hidden_layer_is_as_wide(tmp_path, looks_first, label):
+    features = list("abcdefgh")
+    pd.DataFrame(np.eye(9), columns=[*features, "died"]).to_csv(tmp_path / "rows.csv", index=False)
+
+    def script():
+        table = pd.read_csv(tmp_path / "rows.csv")
+        top = label + list("cab" if fedjob.get_site_name() == "a" else "bca")
+        for columns in (top, features) if looks_first else (features, top):
+            table[columns].to_numpy()
+        fedjob.init({"w": np.zeros((len(features), len(top)))})
+        while received := fedjob.receive():
+            fedjob.send(FLModel(params={"w": received.params["w"] + 1}))
+
+    assert not testing.run(FedAvg(rounds=2), None, dict.fromkeys("ab", testing.Script(script))).warnings
+
+
 def test_other_categories_fail_the_job_although_the_test_sets_agree(run):
     def prepare(table):
         features = table.drop(columns="died")

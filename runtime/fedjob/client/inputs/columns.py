@@ -31,6 +31,7 @@ def find_tables(
     arrays = [names for names in made if len(usage.arrays[names]) < 2 and not _is_superseded(names, made, lengths)]
     arrays = [names for names in arrays if len(names) not in own_lengths]  # a personal layer may read these
     arrays = [names for names in arrays if not _is_early_stage(usage, names, arrays, lengths)]
+    arrays = [names for names in arrays if not _is_excerpt(names, made, lengths)]
     are_joined = _fits(sum(map(len, arrays)), lengths)  # as numbers and one-hot columns often are
 
     inputs = []
@@ -56,11 +57,23 @@ def _is_early_stage(usage: Usage, names: Names, arrays: list[Names], lengths: Se
     """Return whether a later array fits the weights and has most of these columns, as after a first look at a table."""
     sources = {_find_source(usage, name) or name for name in names}
     for later in arrays[arrays.index(names) + 1 :]:
-        has_most = 2 * len(set(names).intersection(later)) > len(names)
         is_other_split = sources == {_find_source(usage, name) or name for name in later}  # such as a test set
-        if has_most and not is_other_split and _fits(len(later), lengths):
+        if _has_most(later, names) and not is_other_split and _fits(len(later), lengths):
             return True
     return False
+
+
+def _is_excerpt(names: Names, arrays: list[Names], lengths: Set[int]) -> bool:
+    """Return whether a much wider array also fits the weights, and has most of these columns.
+
+    A site's own top features, converted for a plot, may be as many as the units of a hidden layer.
+    """
+    wider = (other for other in arrays if len(other) > len(names) + MOST_UNUSED and _fits(len(other), lengths))
+    return any(_has_most(other, names) for other in wider)
+
+
+def _has_most(array: Names, names: Names) -> bool:
+    return 2 * len(set(names).intersection(array)) > len(names)
 
 
 def _may_be_indexed(usage: Usage, names: Names, has_selection: Callable[[Names], bool]) -> bool:
