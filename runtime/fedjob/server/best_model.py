@@ -57,6 +57,8 @@ class BestKeeper:
         record: of the open round. ranking: of the rounds before it. scored: that model, if the server has it.
         model: returns it, from the sites if they hold it.
         """
+        if ranking.best is None:  # no earlier model had a score, so none is missing from the choice
+            self._since = 0
         rule, rounds, sites = self.rule, record.round, ranking.sites_in(record)
         score = score_of(self._job, rounds, scored, rule.metric)
         if self._is_outdated(score, sites):

@@ -63,6 +63,16 @@ def test_the_final_evaluation_scores_the_last_model():
     assert testing.run(FedAvg(rounds=2, stop_when=PATIENT, options={"evaluate": True}), START, BOTH).best["w"][0] == 2
 
 
+def test_a_restart_before_the_first_score_loses_no_candidate(crash_points):
+    def scores_later(model):
+        return overfits(model) if model.current_round else fedjob.FLModel(params=overfits(model).params)
+
+    workflow, sites = FedAvg(rounds=3, stop_when=PATIENT), {"a": scores_later}
+    for k in crash_points(range(testing.run(workflow, START, sites).calls)):
+        result = testing.run(workflow, START, sites, faults=testing.Faults(kill_before=frozenset({k})))
+        assert (result.best["w"][0], list(result.warnings)) == (2, [])
+
+
 def job(rounds, **model):
     spec = {"workflow": {"rounds": rounds}, "trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}]}
     head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "best"}}
