@@ -13,6 +13,7 @@ from ..api.config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
 from .link.uplink import Uplink
 from .observer import Observer, Warn
+from .observers.batch_statistics import BatchStatisticsCheck
 from .observers.local_model import LocalModelNote
 from .observers.loop import LoopCheck
 from .observers.lost_state import LostStateCheck
@@ -132,6 +133,9 @@ def assemble_script_checks(
         # With a single site or a single round, an optimizer's copy of the weights undoes no other training.
         if len(config.sites) > 1 and config.workflow["rounds"] > 1:
             checks.append(MasterWeightCheck(module_watch, warnings.report_defect))
+        # The probes of DP-SGD run further passes, and Ditto scores a personal model that it has just trained.
+        if not config.noise:
+            checks.append(BatchStatisticsCheck(module_watch, warnings.report_defect))
     return checks
 
 
