@@ -14,6 +14,7 @@ from .layer import Layer
 from .link.uplink import Uplink
 from .observer import Observer, Warn
 from .observers.batch_statistics import BatchStatisticsCheck
+from .observers.evaluation_order import EvaluationOrder
 from .observers.local_model import LocalModelNote
 from .observers.loop import LoopCheck
 from .observers.lost_state import LostStateCheck
@@ -136,6 +137,8 @@ def assemble_script_checks(
         # The probes of DP-SGD run further passes, and Ditto scores a personal model that it has just trained.
         if not config.noise:
             checks.append(BatchStatisticsCheck(module_watch, warnings.report_defect))
+        if not config.noise and config.workflow["type"] != "Ditto":
+            checks.append(EvaluationOrder(config, module_watch))
     return checks
 
 

@@ -75,6 +75,10 @@ class Observer:
         """Return whether the result that `on_result` has shown must leave without its metrics and scores."""
         return False
 
+    def scores_update(self) -> bool:
+        """Return whether the metrics that `on_result` has shown are of the trained model instead of the received one."""
+        return False
+
     def on_log(self, name: str, value: float) -> None:
         """The script has logged a value, on any thread."""
 

@@ -15,7 +15,7 @@ from ..base.text.formatting import round_text
 from ..errors import LocalProtocolError
 from ..model import FLModel
 from ..model.receipt import Receipt
-from ..model.task_kinds import FOR_SCRIPTS
+from ..model.task_kinds import FOR_SCRIPTS, SCORES_UPDATE
 from ..tensors.safetensors import Layout
 from ..transport.wire import wire_pb2 as wire
 from .messages import Forms, Memory, Result, asks_for_dtypes, task_meta
@@ -297,6 +297,8 @@ class Session:
         if isinstance(model, FLModel) and any(observer.omits_metrics(task) for observer in self.observers):
             model = replace(model, metrics={})
             scores = ""
+        if any(observer.scores_update() for observer in self.observers) and (model.metrics or scores):
+            model = replace(model, meta={**(model.meta or {}), SCORES_UPDATE: True})
         result = Result(
             task=task,
             model=model,

@@ -105,4 +105,5 @@ def limits_of(spec: JobSpec) -> Limits:
         max_examples=spec.workflow.max_examples,
         verifies_replay=spec.workflow.traits.runs_user_code,
         accept=spec.accept or (),
+        best_metric=spec.best.metric if spec.best else "",
     )

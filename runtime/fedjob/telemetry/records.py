@@ -75,6 +75,7 @@ class SiteRound:
     activities: seconds of "download", "train", "upload" and "idle" since the site's previous update. Empty if the
     server could not time them, and in records of earlier versions.
     fallback: what `examples` counts if the script has stated none: Steps or Default.
+    scores_update: the site has found that its script evaluates only after training.
     """
 
     examples: float = 0.0
@@ -90,6 +91,7 @@ class SiteRound:
     evaluated: Metrics = field(default_factory=dict)
     activities: Mapping[str, float] = field(default_factory=dict)
     fallback: str = ""
+    scores_update: bool = False
 
 
 @dataclass(frozen=True)
@@ -730,6 +732,8 @@ def to_json(record: object) -> dict[str, Any]:
         del found["countIsBound"]
     if found.get("fallback") == "":
         del found["fallback"]
+    if found.get("scoresUpdate") is False:
+        del found["scoresUpdate"]
     return found
 
 

@@ -113,3 +113,12 @@ def test_no_view_credits_the_global_model_with_the_scores_of_a_script_that_did_n
     for view in (text_of(final_table(tmp_path)), page.render(outcome)):
         assert "the weights that each script held" in view
         assert "the global model at the start" not in view
+
+
+def test_no_view_credits_the_global_model_with_scores_from_after_training(tmp_path):
+    write_run(tmp_path, (10, 30), UNEVEN, UNEVEN)
+    history = tmp_path / "history.jsonl"
+    history.write_text(history.read_text().replace('"examples":', '"scoresUpdate":true,"examples":'))
+    for view in (text_of(final_table(tmp_path)), page.render(read_outcome(tmp_path))):
+        assert "model after its local training" in view
+        assert "the global model at the start" not in view

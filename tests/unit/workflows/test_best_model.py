@@ -108,6 +108,18 @@ def test_a_run_keeps_it_over_resumes_and_exports_its_lineage(tmp_path, monkeypat
         _ = run.best_model
 
 
+@pytest.mark.nightly
+def test_a_masked_job_resumes_once_its_script_scores_the_received_model(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    masked = job(4, best={"metric": "loss"})
+    masked["spec"] |= {"sites": [{"name": name} for name in "abc"], "privacy": {"secureAggregation": "Masks"}}
+    (tmp_path / "train.py").write_text(SCRIPT.replace("metrics=", "meta={'scores_update': True}, metrics="))
+    with pytest.raises(fedjob.JobFailed, match="evaluates only after training"):
+        fedjob.run(masked)
+    (tmp_path / "train.py").write_text(SCRIPT)
+    assert fedjob.run(masked, resume=True).best_model["w"][0] == pytest.approx(2)
+
+
 def towards(optimum, *, present=range(100), floor=0.0):
     """Return a site that moves the model towards its optimum in some rounds, and skips the others."""
 

@@ -19,7 +19,7 @@ from fedjob.results.report.plots import LINED_SITES, Chart
 from fedjob.results.report.privacy_plots import epsilon_charts
 from fedjob.results.report.site_differences import describe_comparison, grid
 from fedjob.results.report.statistics import histogram, statistics_charts
-from fedjob.results.report.summary import Outcome, SiteOutcome, read_outcome, short_message
+from fedjob.results.report.summary import UPDATES, Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.results.report.tables import cells
 from fedjob.results.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.results.report.value_plots import logged_charts, score_charts
@@ -201,7 +201,9 @@ def _mean_round(outcome: Outcome) -> str:
 
 def _sections(outcome: Outcome) -> list[Section]:
     scored = f"Each point scores {outcome.trained_model} at the start of its round"
-    scored += "; the last one scores the final model." if outcome.evaluation else "."
+    if outcome.scores_updates:
+        scored = f"Each point scores {UPDATES}"
+    scored += "; the last one scores the final model." if outcome.evaluation and outcome.evaluation.metrics else "."
     if outcome.may_score_own_weights:
         scored = f"Each point scores {outcome.scored_model}."
     scored = scored if sum(bool(record.metrics) for record in outcome.records) > 1 else ""  # else there are only bars

@@ -40,6 +40,7 @@ from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 # Reasons for which a site sent no result. Every other reason means that its result was refused.
 _SENT_NOTHING = frozenset({"PeerLost", "DeadlineExceeded", "Declined"})
 IN_TROUBLE = frozenset({"Lost", "Refused", "Declined"})  # states of a site
+UPDATES = "each site's model after its local training"
 _OWN_WEIGHTS = "the weights that each script held, which may not be the job's"
 _ROUNDS_THEN_SITES = re.compile(r"( of [\d,]+ rounds?); .*")  # the end of a complete job's message
 
@@ -280,6 +281,12 @@ class Outcome:
         return coverage.may_score_own_weights(self.status)
 
     @property
+    def scores_updates(self) -> bool:
+        """Whether a script has evaluated only after training in the last round with metrics."""
+        scored = [record for record in self.rounds if record.metrics]
+        return bool(scored) and any(part.scores_update for part in scored[-1].sites.values())
+
+    @property
     def scored_model(self) -> str:
         """The model that `metrics` scores, in words."""
         if self.may_score_own_weights:
@@ -288,6 +295,8 @@ class Outcome:
             return "the global model"
         if self.scoring.kind == "Evaluate":
             return "each site's own final model" if self.has_own_models else "the final model"
+        if self.scores_updates:
+            return f"{UPDATES}, not the global model"
         earlier = f"{self.trained_model} at the start of {round_text(self.scoring.round)}"
         return f"{earlier}, not the final model" if self.lacks_final_score else earlier
 

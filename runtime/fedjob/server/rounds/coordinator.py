@@ -14,6 +14,7 @@ from ...api.defects import MOST_NAMES, Defect, explain, find_unaccepted, is_acce
 from ...api.result import Absence, JobResult
 from ...api.v1alpha1.defects import KINDS
 from ...errors import JobFailed, PeerFailed
+from ...model.header import Header
 from ...model.inputs import Inputs
 from ...model.task_kinds import OFFER, TRAIN, TaskKind
 from ...telemetry.conditions import Conditions
@@ -27,6 +28,7 @@ from ..state.description_record import DescriptionRecord
 from ..state.input_record import InputRecord
 from ..state.job_record import JobRecord
 from ..state.warnings import WARNINGS_FILE, Warnings
+from . import update_scores
 from .answers import Answers
 from .clock import Clock
 from .deliveries import Deliveries
@@ -222,6 +224,17 @@ class Coordinator:
         withheld = f"{KINDS[reported.reason].meaning.rstrip('.')}; the site's log has the details"
         names = tuple(reported.names[: MOST_NAMES + 1])
         defect = Defect(reported.reason, f"{site}: {reported.message or withheld}", site, names)
+        self._fail_for_script(defect)
+
+    def check_scored_model(self, site: str, header: Header) -> None:
+        """Fail the job if a result would credit the global model with the score of a site's update.
+
+        This cannot wait for the end of the round: once a masked sum is open, the round cannot run again.
+        """
+        if defect := update_scores.find_defect(site, header, self.limits.best_metric):
+            self._fail_for_script(defect)
+
+    def _fail_for_script(self, defect: Defect) -> None:
         if not is_accepted(self.limits.accept, defect):
             # All sites run the same script, so an entry for this site alone would only move the failure to the next.
             self._monitor.fail(explain([replace(defect, site="")], self.limits.accept))

@@ -33,6 +33,7 @@ class Limits:
     clip: float | None = None
     accept: tuple[Acceptance, ...] = ()
     rounds: int | None = None  # of training
+    best_metric: str = ""  # selects the best model
     oldest_client: tuple[int, int] | None = None  # see `ServerConfig`
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`

@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import replace
 
 from ...model import MetaKey
+from ...model.task_kinds import SCORES_UPDATE
 from ...telemetry import scores
 from ...telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ...telemetry.warnings import SCORES_INCOMPLETE
@@ -46,7 +47,10 @@ def round_record(
     included, wire = last.sizes() if last else (0, 0)
     for name, answer in answers.items():
         records[name] = replace(
-            records[name], evaluated=job.metric_weights.count_rows(answer), fallback=name_fallback(answer)
+            records[name],
+            evaluated=job.metric_weights.count_rows(answer),
+            fallback=name_fallback(answer),
+            scores_update=answer.meta.get(SCORES_UPDATE) is True,
         )
     scored = list(answers.values())
     means = _means(scored, job.metric_weights.weigh(scored))

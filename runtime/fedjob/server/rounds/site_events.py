@@ -374,6 +374,7 @@ class SiteEvents:
             if header.description and (refusal := self._describe(name, header.description)):
                 return self._decide(Result(name, task.key, refusal=refusal))
             self._job.compare_inputs(name, read_inputs(header.inputs))
+            self._job.check_scored_model(name, header)
             task.take(name, header, parts, entries, self._note_result(name, task, header))
             self._sites.reset_task_bytes(name)
         facts = {**header_facts(header), "parts": entries}
