@@ -59,7 +59,7 @@ def test_a_site_that_moves_far_is_scaled_back(new_job: Callable[..., Any]) -> No
     """Both move every weight, one by 1 and the other by 1000; clipped to the same norm, they count alike."""
     script = """
 import numpy, fedjob
-step = {"a": 1, "b": -1000}
+step = {"a": 1, "b": 1000}
 fedjob.init({"w": numpy.zeros(100, numpy.float32)})
 while fedjob.is_running():
     received = fedjob.receive()
@@ -68,7 +68,7 @@ while fedjob.is_running():
     exchange = {"params": "Diff", "filters": [{"clip": 5}]}
     job = new_job(script, ["a", "b"], workflow={"rounds": 1}, model={"exchange": exchange})
     run = job.run()
-    assert np.abs(load_file(run.folder / "model.safetensors")["w"]).max() < 1e-6
+    assert load_file(run.folder / "model.safetensors")["w"] == pytest.approx(0.5, abs=1e-6)
 
 
 @pytest.mark.nightly

@@ -150,7 +150,8 @@ def test_a_cache_that_cannot_be_saved_is_named_with_its_remedy(fedjob, installed
     (installed / "cached.py").write_text("import itertools; ids = itertools.count()")
     rule = "import cached\ndef aggregate(model, updates, options):\n    next(cached.ids)\n    return model\n"
     remedy = "STATELESS = ['cached']"
+    accept = "accept=[{reason: ModelUnchanged}]"
     for text in (rule, rule + remedy):
         (tmp_path / "rule.py").write_text(text)
-        output = fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]")
+        output = fedjob("run", "--set", "tracking=[]", "--set", "sites=[{name: a}]", "--set", accept)
         assert (remedy in " ".join(output.split())) == (text == rule)
