@@ -47,7 +47,7 @@ while (model := fedjob.receive()) is not None:
     if fedjob.is_evaluate():
         if place == 0:
             hold()
-        fedjob.send(fedjob.FLModel(metrics={{"score": 0.5}}))
+        fedjob.send(fedjob.FLModel(metrics={{"score": float(model.params["w"].std())}}))
         continue
     if "--stall" in sys.argv:
         leader.weighted_mean = stall
