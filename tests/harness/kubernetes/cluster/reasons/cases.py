@@ -59,6 +59,9 @@ NOT_HERE: Final = {
     **{Told("SitePolicy", "Audited", reason): _AUDIT for reason in POLICY_CONDITIONS["Audited"].reasons},
     Told("FederatedJob", "CertificatesReady", "KmsUnavailable"): _KMS,
     Told("SiteJob", "Running", "ScriptCutOff"): "after a job's end: tests/e2e/nodes/test_script_conditions.py",
+    Told(
+        "SiteJob", "Running", "Stopping"
+    ): "it lasts until a pod is gone: tests/unit/operator/sitejob/test_stopping.py",
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,
     Told("FederatedJob", "Accepted", "SiteUninstalled"): _FAR,
