@@ -29,10 +29,10 @@ REGRESSION = yaml.safe_load((releases.JOBS / "regression.yaml").read_text())["sp
 NEEDS = {
     "BoostedTrees": {"script": "trees.py rare", "workflow": {"options": TREES}},
     "Custom": {"workflow": {"file": "flow.py"}},
-    "CustomAggregator": {"workflow": {"file": "middle.py"}},
+    "CustomAggregator": {"workflow": {"file": "middle.py", "options": {"evaluate": True}}},
     "Krum": {"sites": "abcde"},
     "Regression": {"script": "regress.py", "workflow": {"rounds": 1, "options": REGRESSION}},
-    "Split": {"script": "halves.py", "workflow": {"options": {"top": "c"}}},
+    "Split": {"script": "halves.py", "workflow": {"options": {"top": "c", "evaluate": False}}},
     "Statistics": {  # the releases estimate quantiles differently
         "script": "describe.py",
         "workflow": {"rounds": 2, "options": {"features": [{"name": "age"}], "quantiles": []}},
