@@ -5,7 +5,6 @@ from __future__ import annotations
 import numpy as np
 
 from ..tensors import model_buffers
-from ..tensors.conversion import widened
 from ..tensors.dtypes import FLOATS
 from ..tensors.precision import rounded
 from ..tensors.tree import Block, Tree, blocks
@@ -36,6 +35,7 @@ def has_changed(before: Tree, after: Tree) -> bool:
 
 def _is_rounded(old: Block, new: Block) -> bool:
     """Return whether numbers are the old ones, perhaps after a way through a narrower dtype."""
+    values = new.astype(np.float64)  # NumPy 1 cannot compare bfloat16
     with np.errstate(over="ignore"):
-        forms = (widened(rounded(old, dtype)) for dtype in ("F64", "F32", "BF16", "F16"))
-        return any(np.allclose(widened(new), form, rtol=_MEAN_ERROR, atol=0.0, equal_nan=True) for form in forms)
+        forms = (rounded(old, dtype).astype(np.float64) for dtype in ("F64", "F32", "BF16", "F16"))
+        return any(np.allclose(values, form, rtol=_MEAN_ERROR, atol=0.0, equal_nan=True) for form in forms)
