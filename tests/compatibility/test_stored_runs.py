@@ -180,6 +180,9 @@ def test_stored_statistics_resume_to_the_figures_of_an_undisturbed_run(release, 
     [small] = resumed.pop("leftOut")
     assert (small["site"], small["reason"]) == ("s", "Suppressed" if release == V0_2 else "TooFewValues")
     del undisturbed["leftOut"]
+    # A stored answer has no grid, so a quantile may have only its bounds.
+    stored_quantiles, quantiles = (each["histogram"].pop("quantiles") for each in (resumed, undisturbed))
+    assert all(stored_quantiles[level] in (None, value) for level, value in quantiles.items())
     assert resumed == undisturbed
     assert resumed["overall"]["count"] == 1000
 
