@@ -85,7 +85,9 @@ def compared_jobs():
     for name, settings in SETTINGS.items():
         jobs[f"FedAvg-{name}"] = document("FedAvg", **settings)
     jobs["FedAvg-clip-masks"] = document("FedAvg", **SETTINGS["clip"], **MASKS)
-    jobs["Split-parallel"] = document("Split", "halves.py", workflow={"options": {"top": "c", "bottoms": "Parallel"}})
+    jobs["Split-parallel"] = document(
+        "Split", "halves.py", workflow={"options": {"top": "c", "evaluate": False, "bottoms": "Parallel"}}
+    )
     return jobs
 
 
