@@ -109,3 +109,24 @@ def test_batch_statistics_that_are_sent_are_averaged():
 def test_batch_statistics_may_be_frozen_or_personal(options):
     gamma, _ = run(normalizing(lambda model: model.trainable_weights, **options))
     assert gamma == 3
+
+
+@pytest.mark.parametrize("rate", [0, 1])
+def test_a_compiled_step_may_copy_a_frozen_array_that_the_initial_model_lacks(rate):
+    step = jax.jit(lambda head: head + rate)
+
+    def script():
+        model = {"body": jnp.ones(2), "head": jnp.arange(3.0)}
+        fedjob.init(model)
+        while received := fedjob.receive():
+            model = {"body": received.params["body"] + 1, "head": step(model["head"])}
+            fedjob.send(fedjob.FLModel(params={"body": model["body"]}, metrics={"loss": 1}))
+
+    def train():
+        return testing.run(FedAvg(rounds=3), {"body": np.ones(2, np.float32)}, {"a": testing.Script(script)})
+
+    if rate:
+        with pytest.raises(fedjob.JobFailed, match=r"TensorsNotExchanged: a: .*: head"):
+            train()
+    else:
+        assert not train().warnings

@@ -151,23 +151,3 @@ def test_an_offered_copy_fails_the_job_if_its_parameter_is_trained(export):
 )
 def test_an_offered_copy_of_a_personal_or_frozen_parameter_is_no_defect(script, include):
     assert not run(loop_of_copies(torch.clone, **script), torch.ones(2), exchange=Exchange(include=include)).warnings
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("rate", [0, 1])
-def test_a_compiled_step_of_jax_may_copy_a_frozen_array(rate):
-    jax = pytest.importorskip("jax")
-    step = jax.jit(lambda head: head + rate)
-
-    def script():
-        model = {"body": jax.numpy.ones(2), "head": jax.numpy.arange(3.0)}
-        fedjob.init(model)
-        while received := fedjob.receive():
-            model = {"body": received.params["body"] + 1, "head": step(model["head"])}
-            fedjob.send(FLModel(params={"body": model["body"]}, metrics={"loss": 1}))
-
-    if rate:
-        with pytest.raises(fedjob.JobFailed, match=LOST):
-            run(script, np.ones(2, np.float32))
-    else:
-        assert not run(script, np.ones(2, np.float32)).warnings
