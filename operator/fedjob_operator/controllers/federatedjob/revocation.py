@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...resources.observed import Observed, Raw
+from ...resources.observed import Observed, Raw, condition
 
 _MESSAGES: Final = {
     "SiteNotApproved": "the hub's administrator has revoked the site's approval",
@@ -37,11 +37,24 @@ def _reason(name: str, seen: Observed, before: Raw) -> str:
         return "SiteUninstalled"
     # A policy that is merely unknown proves nothing: the operator may have no access to its namespace.
     policy = seen.policies.get(site.place(namespace))
+    # Nor is a reinstalled site's policy seen before access is retried. A job that continues waits for that.
+    is_unseen = site.place(namespace) in seen.forbidden
+    if is_unseen and (_is_between_attempts(seen.job) or _awaits_access(before)):
+        return ""
     # The watch may deliver the deletion of the SiteJob before that of the policy that owns it.
     collected = before.get("state") == "Assigning" and before.get("training", "Absent") != "Absent"
     deleted = policy == "" and (collected or before.get("state") in ("Starting", "Running"))
     stays = not policy and before.get("reason") == "PolicyDeleted"
     return "PolicyDeleted" if not site.remote and (deleted or stays) else ""
+
+
+def _is_between_attempts(job: Raw) -> bool:
+    """Return whether a job has failed or is suspended, so that no server has to refuse a site."""
+    return condition(job, "Failed")[0] == "True" or condition(job, "Admitted")[1] in ("Suspended", "Resuming")
+
+
+def _awaits_access(entry: Raw) -> bool:
+    return (entry.get("state"), entry.get("reason")) == ("Assigning", "SiteForbidden")
 
 
 def is_revoked(entry: Raw) -> bool:

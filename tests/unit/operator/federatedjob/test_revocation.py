@@ -84,6 +84,27 @@ def test_the_clients_of_an_uninstalled_site_end_without_the_operator(world):
     assert told(world, key)["revoked"] == ["b"]
 
 
+def test_a_job_is_resumed_before_the_operator_can_see_its_reinstalled_site(world):
+    admit(world, "local")
+    key = world.submit(workflow={**WORKFLOW, "quorum": 2})
+    world.up(key)
+    world.remove((names.SITE_POLICY.name, HOSPITAL, "default"))
+    world.store.forbidden[HOSPITAL] = "forbidden"
+    world.next_run(timedelta(minutes=1))
+    assert (world.status(key)["state"], entry(world, key)["reason"]) == ("Failed", "PolicyDeleted")
+
+    world.edit(key, resumeAfterAttempt=1)
+    world.settle()
+    world.orphans_die()
+    world.next_run(timedelta(minutes=1))
+    assert (world.condition(key, "Failed")[0], entry(world, key)["reason"]) == ("False", "SiteForbidden")
+
+    del world.store.forbidden[HOSPITAL]
+    admit(world, "local")
+    world.up(key)
+    assert (world.status(key)["state"], entry(world, key)["state"]) == ("Training", "Running")
+
+
 def test_a_revocation_reaches_the_server_of_a_job_whose_spec_has_become_invalid(world):
     key = training(world)
     world.edit(key, fromANewerVersion=True)
