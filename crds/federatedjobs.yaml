@@ -1627,7 +1627,8 @@ spec:
                     maximum: 1000
                     default: 5
                   siteRestarts:
-                    description: Number of restarts of a site's script before the site fails.
+                    description: Number of quick restarts of a site's script. After them, a local run gives the site up. On a cluster, the site
+                      retries after a minute, and doubles that pause up to 15 minutes.
                     type: integer
                     format: int64
                     minimum: 0

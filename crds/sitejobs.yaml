@@ -1531,13 +1531,14 @@ spec:
                 - allowed
                 properties:
                   allowed:
-                    description: Number of restarts, apart from forgiven ones, before the site fails.
+                    description: Number of quick restarts, apart from forgiven ones. Later ones take minutes.
                     type: integer
                     format: int64
                     minimum: 0
                     maximum: 1000
                   forgiven:
-                    description: Number of restarts that no longer count, because rounds have completed since. It never decreases.
+                    description: Number of restarts that no longer count, because rounds have completed since or a user has asked for a retry.
+                      It never decreases.
                     type: integer
                     format: int64
                     minimum: 0

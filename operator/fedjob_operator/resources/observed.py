@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from fedjob.api import base_orders
 from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.reasons import BACKS_OFF
 from fedjob.base.text.last_error import last_error
 from fedjob.base.text.sanitize import one_line
 from fedjob.telemetry import site_record
@@ -870,7 +871,8 @@ def _read_acceptance(site_job: Raw, *, is_of_this_spec: bool) -> tuple[str, str,
 def _read_script_condition(site_job: Raw, kind: str, *, is_of_this_attempt: bool) -> tuple[str, str, str]:
     """Return the condition Running or Finished; Unknown if it is true only of an earlier attempt."""
     found = condition(site_job, kind)
-    return found if is_of_this_attempt or found[0] != "True" else _UNKNOWN
+    ends_with_attempt = found[0] == "True" or found[1] == BACKS_OFF
+    return found if is_of_this_attempt or not ends_with_attempt else _UNKNOWN
 
 
 def _read_transition_time(status: Raw, kind: str) -> str:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from fedjob.api.quantity import number
+from fedjob.api.v1alpha1.reasons import BACKS_OFF
 
 from .shortage import Shortage, read_shortage
 
@@ -22,7 +23,7 @@ _NO_POD_YET: Final = frozenset({"", "NotStarted", "Suspended"})
 _HEALTHY_POD: Final = frozenset({"Pending", "FetchingBase", "Restarting", "OOMKilled", "Evicted"})
 _NO_POD_POSSIBLE: Final = frozenset({
     "QuotaExceeded", "LimitRange", "PodSecurity", "WebhookDenied", "PodRefused", "Forbidden", "HubUnreachable",
-    "KmsUnavailable", "NoRoomForBase",
+    "KmsUnavailable", "NoRoomForBase", BACKS_OFF,
 })  # fmt: skip
 
 

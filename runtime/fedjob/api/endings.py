@@ -5,7 +5,7 @@
 | ends with exit code 0 after the job has ended | none | none |
 | ends with exit code 0 after its update of the last round | none | the site does not evaluate the final model |
 | ends with exit code 0 before that | `ended_early` | the site has departed: a restart would end in the same way |
-| raises, ends with another exit code, or is killed | `Exit` | it is restarted until its restart budget is used up |
+| raises, ends with another exit code, or is killed | `Exit` | it is restarted until its restart budget is used up; a cluster then retries it slowly |
 | matches a rule of `failurePolicy` | `for_good`, with the rule | as the rule says |
 | fails a check of `fedjob.private` | `for_good` | the site fails |
 | runs but sends nothing | that of the round that closes without it | it gets a task in the next round |

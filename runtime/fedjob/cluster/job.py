@@ -107,7 +107,10 @@ class Job:
         return self
 
     def resume(self) -> Self:
-        """Continue a suspended or failed job, and return it. Raises JobStateError if it cannot continue."""
+        """Continue a suspended or failed job, or retry the failed scripts of a running one at once. Return the job.
+
+        Raises JobStateError if it cannot continue.
+        """
         from .control.resume import resume
 
         self._run(resume, needs.job(self.name, "patch"))

@@ -49,8 +49,6 @@ def check_quorum(context: Context, memory: PersistedState, views: Sequence[SiteV
     has_all_rounds = context.completed_rounds >= context.spec.workflow.rounds  # only the final evaluation is left
     if has_all_rounds or context.reported_state == "Complete":
         return None
-    if context.spec.failure_policy.on_quorum_lost == "Wait":
-        return None
     return sites.hopeless(memory.quorum, views)
 
 

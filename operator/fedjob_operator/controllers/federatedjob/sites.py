@@ -8,10 +8,11 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Final
 
-from fedjob.api import JobSpec, refusal
+from fedjob.api import JobSpec, refusal, retries
 from fedjob.api.endings import SCRIPT_ENDED, unreachable
 from fedjob.api.result import Absence, JobResult
-from fedjob.api.v1alpha1.job import FailureRule
+from fedjob.api.v1alpha1.job import FailurePolicy, FailureRule
+from fedjob.api.v1alpha1.reasons import BACKS_OFF
 from fedjob.base import earlier_messages
 from fedjob.base.failure import Failure
 from fedjob.base.text.formatting import names_text
@@ -35,7 +36,8 @@ SHUT: Final = f"{_NO_ACCESS} (install fedjob-site there with rbac.grant)"
 class SiteView:
     """One site of a job.
 
-    state: one word for people. out: the site has departed, as far as the hub knows.
+    state: one word for people. out: the site has departed, as far as the hub knows, or is not worth a wait.
+    keeps_failing: its script has used up the quick restarts, and no round has completed with it since.
     forgiven: restarts that no longer count against the budget.
     at_round: number of completed rounds when the last restart was seen.
     rounds: rounds with and without a result, from the server's report.
@@ -56,6 +58,12 @@ class SiteView:
     cpu_seconds: int = 0
     gpu_seconds: int = 0
     evaluate_only: bool = False
+    keeps_failing: bool = False
+
+    @property
+    def backs_off(self) -> bool:
+        """Whether the site's script waits for its next retry."""
+        return self.keeps_failing and self.reason == BACKS_OFF
 
     @property
     def is_undecided(self) -> bool:
@@ -118,6 +126,7 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
     there = {site_job.site: site_job for site_job in seen.site_jobs}
     status: Raw = seen.job.get("status") or {}
     before = {entry["name"]: entry for entry in status.get("sites") or ()}
+    retry_requests = retries.read_request(seen.job)
 
     def view_of(name: str, required: bool) -> SiteView:
         entry = before.get(name) or {}
@@ -130,11 +139,13 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
         if words := _forbidden(name, seen):
             return _unseen(name, required, entry, words)
         view = _view(name, required, there.get(name), entry, spec, completed_rounds)
+        if view.backs_off and retry_requests.get(name) == view.restarts:
+            view = replace(view, forgiven=max(view.forgiven, view.restarts + 1))  # the retry itself is free too
         return view if over else _explain_rejected_version(view, seen.sites[name])
 
     evaluators = spec.evaluators
     found = (view_of(site.name, site.required) for site in spec.sites)
-    return tuple(
+    complete = tuple(
         _with_usage(
             replace(
                 _unassigned(view, seen.rejected_site_jobs.get(view.name, "")),
@@ -146,6 +157,29 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
         )
         for view in found
     )
+    gives_up = not _waits_for_retries(spec, complete, before, completed_rounds)
+    return tuple(
+        replace(view, state="Failed", out=True) if view.backs_off and (gives_up or view.evaluate_only) else view
+        for view in complete
+    )
+
+
+def _waits_for_retries(spec: JobSpec, views: Sequence[SiteView], before: Raw, completed_rounds: int) -> bool:
+    """Return whether the job waits for the scripts that back off. before: the entries of status.sites by name.
+
+    If not, they count as departed until a retry connects: the rounds go on without them, or the job fails.
+    """
+    if spec.failure_policy.on_quorum_lost == "Fail" or completed_rounds >= spec.workflow.rounds:
+        return False
+    training = select_training(views)
+    if completed_rounds == 0 and all(view.keeps_failing or view.out for view in training):
+        return False  # a script that has never worked at any site has a bug, which no wait mends
+    # The server fails the job once too many sites have departed, so those that it has not seen return count too.
+    remaining = [
+        replace(view, out=True) if view.keeps_failing or before.get(view.name, {}).get("training") == "Left" else view
+        for view in training
+    ]
+    return hopeless(spec.effective_quorum, remaining) is not None
 
 
 def select_training(views: Iterable[SiteView]) -> list[SiteView]:
@@ -215,9 +249,13 @@ def _view(
     if site_job is None:
         return SiteView(name, required, "Assigning")
     state, reason, message, out = _state_of(site_job, _early(before))
-    forgiven, at_round = _refill(site_job, before, spec.failure_policy.refill_on_rounds, completed_rounds)
+    forgiven, at_round = _refill(site_job, before, spec.failure_policy, completed_rounds)
     connected = site_job.running[0] == TRUE and before.get("training") in _CONNECTED
-    return SiteView(name, required, state, reason, message, site_job.restarts, forgiven, at_round, out, connected)
+    view = SiteView(name, required, state, reason, message, site_job.restarts, forgiven, at_round, out, connected)
+    is_retry = site_job.restarts - forgiven > spec.failure_policy.site_restarts
+    has_recovered = completed_rounds > at_round and not before.get("missed")
+    backs_off = (state, reason) == ("Starting", BACKS_OFF)
+    return replace(view, keeps_failing=backs_off or (is_retry and not has_recovered))
 
 
 def _as_before(name: str, required: bool, before: Raw) -> SiteView:
@@ -272,17 +310,21 @@ def _state_of(site_job: SiteJob, early: str) -> tuple[str, str, str, bool]:
     return ("Running" if running[0] == TRUE else "Starting"), running[1], running[2], False
 
 
-def _refill(site_job: SiteJob, before: Raw, refill_on_rounds: int, completed_rounds: int) -> tuple[int, int]:
+def _refill(site_job: SiteJob, before: Raw, policy: FailurePolicy, completed_rounds: int) -> tuple[int, int]:
     """Return the forgiven restarts and the round of the last one.
 
-    Restarts are forgiven after `refill_on_rounds` rounds without another, and stay forgiven.
+    Restarts are forgiven after `refill_on_rounds` rounds without another, and stay forgiven. Rounds that complete
+    without the site do not shorten its long back-off.
     """
     restarts = site_job.restarts
     forgiven = max(int(before.get("forgiven") or 0), site_job.forgiven)
     at_round = int(before.get("restartRound") or 0)
     if restarts > int(before.get("restarts") or 0):
         return forgiven, completed_rounds
-    if restarts > forgiven and completed_rounds - at_round >= refill_on_rounds:
+    is_retry = restarts - forgiven > policy.site_restarts
+    if site_job.running[1] == BACKS_OFF or (is_retry and before.get("missed")):
+        return forgiven, at_round
+    if restarts > forgiven and completed_rounds - at_round >= policy.refill_on_rounds:
         return restarts, at_round
     return forgiven, at_round
 

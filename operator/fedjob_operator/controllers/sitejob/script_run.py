@@ -1,8 +1,8 @@
 """Runs and restarts of a site's training script.  PURE
 
 The site counts every restart; the hub tells it how many are forgiven, because only the hub knows the
-completed rounds. Without the hub, a site therefore keeps restarting its script until the restart budget is
-used up.
+completed rounds. Once the restart budget is used up, the site retries with a long back-off, as the cause may pass. It
+does so until the hub suspends the assignment: only the hub knows whether the job can wait.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from fedjob.api import SiteJobSpec, base_orders
 from fedjob.api.backoff import backoff_seconds
 from fedjob.api.endings import for_good, spent
 from fedjob.api.restart_policy import Budget
+from fedjob.api.v1alpha1.reasons import BACKS_OFF
 from fedjob.base.text.formatting import bytes_text
 
 from ... import names
@@ -40,6 +41,8 @@ _NO_MORE_RUNS: Final = State(FALSE, "Finished")
 _NO_JOB_SECONDS: Final = 5.0  # until the next check of a run that has no Job yet
 _FAILED_JOB_SECONDS: Final = 15.0  # until the next check of a failed run whose pods may be alive
 _LONGEST_ROOM_SECONDS: Final = 300.0  # between two runs that find no room for the base model
+_FIRST_RETRY_SECONDS: Final = 60.0  # after the last restart of the budget
+_LONGEST_RETRY_SECONDS: Final = 900.0
 _HUB_REFILLS: Final = sys.maxsize  # rounds; the hub refills the budget, by `spec.restarts.forgiven`
 
 
@@ -95,11 +98,15 @@ def halt(seen: ObservedSite, running: State) -> SiteStep:
 
 
 def find_unrecorded_end(seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep | None:
-    """Return the step for a script that has ended for good, if the status does not show that yet."""
+    """Return the step for a script that has ended for good or backs off, which a suspension must not hide."""
     if condition(seen.site_job, "Finished")[0] == TRUE:
         return None
-    next_step = step(recall(seen), seen, spec, now)
-    return next_step if next_step.finished.status == TRUE else None
+    script = recall(seen)
+    running = present(seen.site_job, "Running")
+    if running.reason == BACKS_OFF and script.attempt == spec.job.attempt:
+        return SiteStep(script, running)
+    next_step = step(script, seen, spec, now)
+    return next_step if next_step.finished.status == TRUE or next_step.running.reason == BACKS_OFF else None
 
 
 def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -> SiteStep:
@@ -121,8 +128,11 @@ def step(script: Script, seen: ObservedSite, spec: SiteJobSpec, now: datetime) -
     if why := _find_base_failure(script, seen, base_orders.NO_ROOM):
         return _await_room(script, job, seen, why, now)
     failure = _judge_failure(script, job, seen, spec)
-    if finished := _describe_final_failure(failure, spec):
+    if finished := _describe_final_failure(failure):
         return SiteStep(replace(script, last=failure.message), _NO_MORE_RUNS, finished)
+    if failure.action == "Exhausted" and (seconds_left := _count_seconds_to_retry(script, job, spec, now)) > 0:
+        why = failure.with_remedy(for_good(failure.how, spent(spec.restarts.allowed)))
+        return SiteStep(replace(script, last=failure.message), State(FALSE, BACKS_OFF, why), again=seconds_left)
     return _restart(script, job, seen, failure, now)
 
 
@@ -182,16 +192,20 @@ def _judge_failure(script: Script, job: BatchJob, seen: ObservedSite, spec: Site
     return run_failure(job, _select_pods(seen, script.run), "Client", spec.restarts.rules, limits, budget)
 
 
-def _describe_final_failure(failure: RunFailure, spec: SiteJobSpec) -> State | None:
+def _describe_final_failure(failure: RunFailure) -> State | None:
     """Return the condition Finished if no run follows the failure, else None."""
     if failure.action == "FailSite":
         return State(TRUE, "SiteFailedByRule", failure.with_remedy(failure.how))
     if failure.action == "FailJob":
         return State(TRUE, "JobFailedByRule", failure.with_remedy(failure.how))
-    if failure.action == "Exhausted":
-        why = for_good(failure.how, spent(spec.restarts.allowed))
-        return State(TRUE, "RestartBudgetExhausted", failure.with_remedy(why))
     return None
+
+
+def _count_seconds_to_retry(script: Script, job: BatchJob, spec: SiteJobSpec, now: datetime) -> float:
+    """Return the seconds of back-off left for a script that has used up its restart budget, 0 or less for none."""
+    retries = script.restarts - spec.restarts.forgiven - spec.restarts.allowed
+    pause = backoff_seconds(retries, first=_FIRST_RETRY_SECONDS, longest=_LONGEST_RETRY_SECONDS)
+    return pause - (now - (job.finished_at or now)).total_seconds()
 
 
 def _restart(script: Script, job: BatchJob, seen: ObservedSite, failure: RunFailure, now: datetime) -> SiteStep:
@@ -205,7 +219,7 @@ def _restart(script: Script, job: BatchJob, seen: ObservedSite, failure: RunFail
         return SiteStep(script, running, again=back_off_seconds)
 
     script = replace(script, run=script.run + 1, last=failure.message)
-    if failure.action == "Restart":  # other ends, such as a disruption, do not count against the budget
+    if failure.action != "Ignore":  # as after a disruption, which does not count against the budget
         script = replace(script, restarts=script.restarts + 1)
     return SiteStep(script, running, start=obstacle is None)
 

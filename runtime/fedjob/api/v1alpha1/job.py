@@ -643,7 +643,11 @@ class FailurePolicy(Part):
         default=5, ge=0, le=1000, description="Number of restarts of the server before the job fails."
     )
     site_restarts: int = Field(
-        default=3, ge=0, le=1000, description="Number of restarts of a site's script before the site fails."
+        default=3,
+        ge=0,
+        le=1000,
+        description="Number of quick restarts of a site's script. After them, a local run gives the site up. On a "
+        "cluster, the site retries after a minute, and doubles that pause up to 15 minutes.",
     )
     refill_on_rounds: int = Field(
         default=1, ge=1, le=100_000, description="Completed rounds after which the restart counts are reset."

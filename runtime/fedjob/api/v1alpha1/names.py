@@ -18,6 +18,7 @@ REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is 
 # Annotations of a SiteJob. They are no fields, because an earlier operator stops judging a spec with an unknown one.
 COMPLETE_ANNOTATION: Final = f"{GROUP}/job-complete"  # "true" once the scripts of a complete job have had their time
 ENDED_ANNOTATION: Final = f"{GROUP}/job-ended"  # "true" in the hub's cluster, while the job is complete or has failed
+RETRY_ANNOTATION: Final = f"{GROUP}/retry"  # on a FederatedJob; see `api.retries`
 DENIAL_REASON_ANNOTATION: Final = f"{GROUP}/denial-reason"  # why spec.approval denies the job; the hub is told
 REVIEWED_ANNOTATION: Final = f"{GROUP}/reviewed-spec"  # the assignment that spec.approval is for, compressed
 # Of SiteJobs in another cluster: digest of what the hub has sent, "" once the hub has withdrawn the job.

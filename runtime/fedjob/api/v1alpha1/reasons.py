@@ -385,7 +385,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 promise="The site then takes part from the next round on.",
             ),
             "SiteFailed": Reason(
-                "A site's script has no restarts left, or a rule of spec.failurePolicy has ended it.",
+                "A site's script has used up its quick restarts, or a rule of spec.failurePolicy has ended it.",
                 "See the site's message in status.sites.",
             ),
             "SiteRefused": Reason(
@@ -602,6 +602,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
 }
 
 STOPPING: Final = "Stopping"
+BACKS_OFF: Final = "RestartBudgetExhausted"
 CUT_OFF: Final = "ScriptCutOff"
 CUT_OFF_MESSAGE: Final = "the script was stopped a minute after the job completed, so its outputs may be incomplete"
 
@@ -663,6 +664,11 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 promise="The site retries at least every five minutes.",
             ),
             **_PODS,
+            BACKS_OFF: Reason(
+                "The script keeps failing, and has used up its quick restarts. It has no pod until its next retry.",
+                _SEE_THE_LOG,
+                promise="The site retries after 1 to 15 minutes, or at once after `fedjob resume JOB`.",
+            ),
             "Suspended": Reason(
                 "The hub suspends the script: the job is paused, has ended or waits for other sites, or its server is "
                 "not ready."
@@ -685,7 +691,7 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "NotFinished": Reason("The script has not ended."),
             "Succeeded": Reason("The script ended with exit code 0."),
             "RestartBudgetExhausted": Reason(
-                "The script failed and has no restarts left.",
+                "The script failed and has no restarts left, at a site whose release does not retry it.",
                 _SEE_THE_LOG,
             ),
             "ImageUnsupported": Reason(

@@ -87,11 +87,12 @@ class AssignedRestarts(Part):
     """Restart budget of the script."""
 
     allowed: int = Field(
-        ge=0, le=1000, description="Number of restarts, apart from forgiven ones, before the site fails."
+        ge=0, le=1000, description="Number of quick restarts, apart from forgiven ones. Later ones take minutes."
     )
     forgiven: Count = Field(
         default=0,
-        description="Number of restarts that no longer count, because rounds have completed since. It never decreases.",
+        description="Number of restarts that no longer count, because rounds have completed since or a user has asked "
+        "for a retry. It never decreases.",
     )
     rules: tuple[FailureRule, ...] = Field(
         default=(),

@@ -379,6 +379,8 @@ def resume(
 
     Example: `fedjob resume digits`
 
+    For a running job, this retries the failed scripts at once, and leaves the other sites alone.
+
     With other code, resources or sites: `fedjob submit job.yaml --resume`
 
     A job that was created again after a restore: `fedjob resume digits --adopt`

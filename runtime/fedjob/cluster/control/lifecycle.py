@@ -93,12 +93,12 @@ async def pause(cluster: Connection, job: Raw) -> None:
         notify("its model is only at the sites, and is lost with their pods unless one has pods.stateClaim")
 
 
-async def patch(cluster: Connection, job: Raw, spec: Raw) -> Raw:
-    """Set fields of a job's spec; return the job."""
+async def patch(cluster: Connection, job: Raw, spec: Raw, annotations: Raw | None = None) -> Raw:
+    """Set fields of a job's spec, and annotations; return the job."""
     name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
     what = f"update the job {name} in namespace {namespace} (patch federatedjobs.fedjob.dev)"
     # With the uid, the patch cannot hit another job that was just created under the same name.
-    body = {"metadata": {"uid": job["metadata"]["uid"]}, "spec": spec}
+    body = {"metadata": {"uid": job["metadata"]["uid"], "annotations": annotations or {}}, "spec": spec}
     path, query = FEDERATED_JOB.path(namespace, name), [("fieldManager", FIELD_MANAGER), ("fieldValidation", "Strict")]
     patched: Raw = (await cluster.call("PATCH", path, what, query=query, body=body, content=MERGE))[1]
     return patched

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from ...api import retries
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import names_text
@@ -25,14 +26,27 @@ _CALIBRATION = "spec.privacy.differential.calibration: "  # the API server names
 
 
 async def resume(cluster: Connection, job: Raw) -> None:
-    """Continue a job as it is on the cluster."""
-    name = job["metadata"]["name"]
+    """Continue a job as it is on the cluster. Of one that runs, retry the failed scripts."""
     _check(job)
     if not (_has_failed(job) or job["spec"].get("suspend")):
-        announce(f"{name} is not suspended")
+        await _retry_scripts(cluster, job)
         return
     patched = await patch(cluster, job, _request(job))
     await _tell(cluster, job, patched)
+
+
+async def _retry_scripts(cluster: Connection, job: Raw) -> None:
+    """End the back-off of a running job's failed scripts, and give them their quick restarts again."""
+    name = job["metadata"]["name"]
+    failed = retries.find_failed_scripts(job)
+    if not failed:
+        announce(f"{name} is not suspended, and no script waits for a retry")
+        return
+    await patch(cluster, job, {}, retries.write_request(failed))
+    if absent := await neglect(cluster, job):
+        notify(f"{absent}\nthe scripts of {name} are retried only when an operator runs again")
+        return
+    announce(f"{name} retries its script at {names_text(sorted(failed))}; watch it with: {call('status', job)} -w")
 
 
 async def resubmitted(cluster: Connection, document: dict[str, Any]) -> Raw:

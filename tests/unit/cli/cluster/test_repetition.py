@@ -40,7 +40,7 @@ def test_a_cause_that_three_conditions_quote_is_shown_once(message):
     shown = page.getvalue()
     assert message in shown
     assert shown.count(message[:30]) == 1
-    assert shown.count(site_remedy("RestartBudgetExhausted").rstrip(".")) == 1
+    assert shown.count(site_remedy("RestartBudgetExhausted", ended=True).rstrip(".")) == 1
     assert "same as a" in shown
     assert "0 of 2 sites connected, 2 needed; missing: a (see above), b (see above)" in shown
     assert "QuorumUnreachable: 0 of 2 sites remain, quorum is 2; a, b (see above)" in shown
@@ -49,7 +49,7 @@ def test_a_cause_that_three_conditions_quote_is_shown_once(message):
 def test_lines_of_changes_give_the_cause_before_they_refer_to_it():
     told = lines(None, job(SHORT))
     assert [SHORT in line for line in told] == [False, True, True, False, False, False]
-    assert site_remedy("RestartBudgetExhausted").rstrip(".") in told[4], "no other line has the remedy"
+    assert site_remedy("RestartBudgetExhausted", ended=True).rstrip(".") in told[4], "no other line has the remedy"
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,8 @@ def training(world: Any, **changes: Any) -> Any:
 
 
 def with_a_site_lost(world: Any) -> Any:
-    key = training(world, **ALONE, failurePolicy={"siteRestarts": 0})
+    rule = {"name": "final", "onExitCodes": {"values": [1]}, "action": "FailSite"}
+    key = training(world, **ALONE, failurePolicy={"rules": [rule]})
     world.end_pod(world.script("a"), 1)
     world.settle()
     return key

@@ -68,6 +68,6 @@ def test_a_site_that_only_evaluates_refuses_other_tasks_and_may_fail(world: Any)
     ]
 
     world.end_pod(world.script("b"), 1)
-    world.next_run(timedelta(minutes=5))
+    world.next_run(timedelta(seconds=30))
     assert world.condition(key, "Degraded") == ("True", "SiteFailed")
     assert "completionTime" not in world.status(key)

@@ -30,6 +30,7 @@ from fedjob_operator.settings import Settings
 from harness.script_errors import raised
 
 END = datetime(2030, 1, 1, tzinfo=UTC)
+SOON = END + timedelta(seconds=30)
 LATER = END + timedelta(hours=1)
 TRAINER = {"image": "fedjob-runtime", "command": ["python", "train.py"]}
 SECOND = Script(attempt=2, run=4, restarts=2, last="words of before")
@@ -143,12 +144,12 @@ def test_the_next_run_counts_and_remembers_how_the_last_one_ended() -> None:
 def test_forgiven_restarts_do_not_count() -> None:
     for restarts, forgiven, left in ((2, 0, True), (3, 0, False), (3, 1, True), (4, 1, False), (9, 7, True)):
         budget = {"allowed": 3, "forgiven": forgiven}
-        found = after(replace(SECOND, restarts=restarts), FAILED, DEAD, restarts=budget)
+        found = after(replace(SECOND, restarts=restarts), FAILED, DEAD, restarts=budget, now=SOON)
         assert found.start is left
         if not left:
             why = "ValueError (3 restarts used up)"
-            assert found.running == State("False", "Finished")
-            assert found.finished == State("True", "RestartBudgetExhausted", why)
+            assert found.running == State("False", "RestartBudgetExhausted", why)
+            assert found.finished == State("False", "NotFinished")
             assert (found.script.restarts, found.script.last) == (restarts, WORDS)
 
 
@@ -201,7 +202,7 @@ def test_an_oom_killed_script_names_its_memory_limit() -> None:
 def test_the_pods_of_another_run_excuse_nothing() -> None:
     spent = replace(SECOND, restarts=4)
     evicted = pod(3, "before", exit_code=137, disrupted=True)
-    assert after(spent, FAILED, DEAD, evicted).finished.reason == "RestartBudgetExhausted"
+    assert after(spent, FAILED, DEAD, evicted, now=SOON).running.reason == "RestartBudgetExhausted"
 
 
 # ----------------------------------------------------------------------------------------------------------- plans
@@ -567,7 +568,7 @@ def test_an_unchanged_site_job_causes_no_writes() -> None:
 
 
 def test_problems_are_events() -> None:
-    exhausted = look(site_job({**told(), "restarts": 3}), FAILED, DEAD)
+    exhausted = look(site_job({**told(), "restarts": 3}), replace(FAILED, finished_at=LATER), DEAD)
     assert [(e.reason, e.warning) for e in exhausted.events] == [("RestartBudgetExhausted", True)]
     started = look(site_job(told(Running=("False", "NotStarted"))), RUNNING, alive(ready=True))
     assert [(e.reason, e.warning) for e in started.events] == [("Running", False)]

@@ -12,7 +12,7 @@ import yaml
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, Fedjob
 from e2e.control_plane.operator.conftest import SYSTEM, TheJob, sites_of
 from fedjob_operator import names
-from fedjob_operator.names import SERVER
+from fedjob_operator.names import CLIENT, SERVER
 
 pytestmark = pytest.mark.timeout(CLI_SECONDS)
 
@@ -64,6 +64,23 @@ def test_a_failed_job_continues_with_other_sites_and_stays_failed_the_next_time(
     assert [site["name"] for site in job.status["sites"]] == [a, c]
     assert sorted(each["spec"]["site"] for each in admin.list(names.SITE_JOB, namespace)) == [a, c]
     assert (job.status["attempt"], job.raw["spec"]["resumeAfterAttempt"]) == (2, 1)
+
+
+def test_resume_retries_a_failed_script_and_leaves_the_other_site_alone(
+    shared_operator: Any, kubelet: Any, scientist: Any, fedjob: Fedjob, submit: Any, until: Any
+) -> None:
+    job = submit(failurePolicy={"siteRestarts": 0, "onQuorumLost": "Wait"})
+    training(job, kubelet)
+    healthy, failing = kubelet.run(CLIENT, 2)
+    kubelet.end(failing, 1)
+    until("the back-off", lambda: "RestartBudgetExhausted" in [site.get("reason") for site in job.status["sites"]])
+    assert "`fedjob resume JOB`" in " ".join(fedjob("status", "digits").stdout.split())
+
+    site = failing["metadata"]["labels"][names.SITE_LABEL]
+    assert f"digits retries its script at {site};" in fedjob("resume", "digits").stdout
+    until("the retry to be free", lambda: [each["forgiven"] for each in job.status["sites"]].count(1) == 1)
+    assert healthy["metadata"]["uid"] in [pod["metadata"]["uid"] for pod in kubelet.run(CLIENT, 2)]
+    assert job.status["attempt"] == 1
 
 
 @pytest.mark.nightly

@@ -141,9 +141,12 @@ _SITES = (
         ),
         todo=_todo("RestartBudgetExhausted"),
     ),
-    _one_of_two(
-        Told("SiteJob", "Finished", "RestartBudgetExhausted"), "a script that fails, and has no restarts",
-        ("exit code 3",), 3, **_NO_RESTARTS,
+    replace(
+        _one_of_two(
+            Told("SiteJob", "Running", "RestartBudgetExhausted"), "a script that fails, and has no restarts",
+            ("exit code 3",), 3, **_NO_RESTARTS,
+        ),
+        state="Training",
     ),
     _one_of_two(
         Told("SiteJob", "Finished", "SiteFailedByRule"), "an exit code that a rule is about", ("bad-data", "exit code 42"),
