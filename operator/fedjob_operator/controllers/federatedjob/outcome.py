@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from fedjob.api import FailurePolicy
 from fedjob.api.misfit import with_initial_model
 from fedjob.api.result import JobResult
 
@@ -49,7 +50,14 @@ def check_quorum(context: Context, memory: PersistedState, views: Sequence[SiteV
     has_all_rounds = context.completed_rounds >= context.spec.workflow.rounds  # only the final evaluation is left
     if has_all_rounds or context.reported_state == "Complete":
         return None
+    if _waits_despite_refusals(context.spec.failure_policy):
+        views = [replace(view, out=False) if view.state == "Refused" else view for view in views]
     return sites.hopeless(memory.quorum, views)
+
+
+def _waits_despite_refusals(policy: FailurePolicy) -> bool:
+    """Return whether the author has asked to wait, so that a site may lift its refusal until the start deadline."""
+    return policy.on_quorum_lost == "Wait" and "on_quorum_lost" in policy.model_fields_set
 
 
 def record(context: Context, facts: StatusInput, result: JobResult) -> Plan:

@@ -145,6 +145,15 @@ def test_a_job_fails_at_once_only_if_no_retry_is_worth_a_wait(
         assert (world.status(key)["state"], running(world)) == ("Training", ["a", "b"])
 
 
+def test_a_job_that_asks_to_wait_starts_once_a_site_lifts_its_refusal(world: Any) -> None:
+    world.put(names.SITE_POLICY, "team-a", "default", spec={"rules": []})
+    key = world.submit(failurePolicy={"onQuorumLost": "Wait"})
+    world.next_run(60 * SECOND)
+    world.allow_all()
+    world.up(key)
+    assert world.status(key)["state"] == "Training"
+
+
 def test_a_malformed_request_is_ignored() -> None:
     annotations = {"fedjob.dev/retry": f"a=3,b,c=x,=1,d={'9' * 5000},e=-1"}
     assert retries.read_request({"metadata": {"annotations": annotations}}) == {"a": 3}
