@@ -86,8 +86,9 @@ spec:
                     minimum: 0
                     maximum: 100000
                   quorum:
-                    description: 'Minimum number of results for a round to count. Default: more than half of the sampled sites, and at least the
-                      number of required sites; 1 of two sampled sites if close is Quorum.'
+                    description: 'Minimum number of results for a round to count. A round then proceeds without late and lost sites. Default:
+                      every sampled site that does not skip the round, and more than half of the sampled sites. With close: Quorum, more than
+                      half, or 1 of two.'
                     type: integer
                     format: int64
                     minimum: 1
@@ -108,7 +109,8 @@ spec:
                     - Quorum
                     default: Deadline
                   roundTimeoutSeconds:
-                    description: Deadline of a round, in seconds. A site that misses it is left out of that round, not of the job.
+                    description: Deadline of a round, in seconds. A round that has its quorum then proceeds without the slower sites. Any other
+                      waits for them, as failurePolicy.onQuorumLost says.
                     type: integer
                     format: int64
                     minimum: 1
@@ -1641,23 +1643,31 @@ spec:
                     minimum: 1
                     maximum: 100000
                     default: 1
+                  defaultQuorum:
+                    description: 'Whose results a round needs if workflow.quorum is not set. All: those of every site that it asks, except sites
+                      that skip it. Majority: those of more than half, so an outage can change the result. FedBuff, close: Quorum and startWhen:
+                      Quorum imply Majority. Default: All.'
+                    type: string
+                    enum:
+                    - All
+                    - Majority
                   onQuorumLost:
-                    description: 'What happens when a round cannot reach its quorum. Fail: the job fails. Wait: the round waits for missing sites
-                      until quorumTimeoutSeconds after its deadline.'
+                    description: 'What happens when a round lacks a site that it needs. Wait: the round waits for quorumTimeoutSeconds. Fail:
+                      the job fails once the site is lost or misses the round''s deadline. Default: Wait.'
                     type: string
                     enum:
                     - Wait
                     - Fail
-                    default: Fail
                   quorumTimeoutSeconds:
-                    description: Seconds that a round waits for missing sites after its deadline, if onQuorumLost is Wait.
+                    description: 'Seconds that a round waits for missing sites, if onQuorumLost is Wait. They count from the round''s deadline,
+                      or from a site''s last transfer or fedjob.log() if that is later. The job then fails, and can be resumed. Default: 86400.'
                     type: integer
                     format: int64
                     minimum: 0
                     maximum: 2592000
-                    default: 1800
                   siteLostSeconds:
-                    description: Seconds without a connected client after which a round proceeds without the site.
+                    description: Seconds without a connected client after which a site counts as lost. A round that does not need it then proceeds
+                      without it.
                     type: integer
                     format: int64
                     minimum: 1
@@ -1764,12 +1774,11 @@ spec:
                 maximum: 31536000
                 default: 1800
               activeDeadlineSeconds:
-                description: Seconds that the job may run before it fails.
+                description: 'Seconds that the job may run before it fails. Default: no limit while it makes progress.'
                 type: integer
                 format: int64
                 minimum: 1
                 maximum: 31536000
-                default: 86400
               suspend:
                 description: Whether the job is paused. The open round is completed first, then the pods are removed. The job keeps its state,
                   and false resumes it. With workflow.options.publish false, only a site's pods.stateClaim keeps the model meanwhile.

@@ -282,8 +282,9 @@ spec:
                     minimum: 0
                     maximum: 100000
                   quorum:
-                    description: 'Minimum number of results for a round to count. Default: more than half of the sampled sites, and at least the
-                      number of required sites; 1 of two sampled sites if close is Quorum.'
+                    description: 'Minimum number of results for a round to count. A round then proceeds without late and lost sites. Default:
+                      every sampled site that does not skip the round, and more than half of the sampled sites. With close: Quorum, more than
+                      half, or 1 of two.'
                     type: integer
                     format: int64
                     minimum: 1
@@ -304,7 +305,8 @@ spec:
                     - Quorum
                     default: Deadline
                   roundTimeoutSeconds:
-                    description: Deadline of a round, in seconds. A site that misses it is left out of that round, not of the job.
+                    description: Deadline of a round, in seconds. A round that has its quorum then proceeds without the slower sites. Any other
+                      waits for them, as failurePolicy.onQuorumLost says.
                     type: integer
                     format: int64
                     minimum: 1

@@ -79,3 +79,13 @@ def _unless_listed(report):
             report.outcome = "failed"
             report.longrepr = f"skipped for a reason that tests/harness/tiers.py does not list: {reason}"
     return report
+
+
+@pytest.fixture
+def _majority_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the rounds of `testing.run` proceed with a majority, for tests of how a round leaves out a site."""
+    from fedjob import testing
+    from fedjob.api import FailurePolicy
+
+    policy = FailurePolicy(default_quorum="Majority", on_quorum_lost="Fail")
+    monkeypatch.setitem(testing.run.__kwdefaults__, "failure_policy", policy)

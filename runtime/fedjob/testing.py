@@ -29,7 +29,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .api import Acceptance, Exchange, FederatedJob, JobSpec, Metadata, ModelSpec, Privacy, Trainer, Workflow
+from .api import (
+    Acceptance,
+    Exchange,
+    FailurePolicy,
+    FederatedJob,
+    JobSpec,
+    Metadata,
+    ModelSpec,
+    Privacy,
+    Trainer,
+    Workflow,
+)
 from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig
 from .api.v1alpha1.workflow import Options
@@ -119,6 +130,7 @@ def run(
     examples: Mapping[str, int] | None = None,
     evaluate_only: Sequence[str] = (),
     accept: Sequence[Acceptance] = (),
+    failure_policy: FailurePolicy = FailurePolicy(),
 ) -> Result:
     """Run a workflow from an initial model (a tree of arrays) to its end, restarting the server after each kill.
 
@@ -130,15 +142,15 @@ def run(
     privacy: as in a job file. examples: site -> declared number of records, for differential privacy.
     evaluate_only: sites that never train, as with `evaluateOnly` in a job file.
     accept: defects that are intended, such as `[Acceptance(reason="ModelNotLoaded")]`.
+    failure_policy: as in a job file. Time is simulated, so a wait for a site takes none.
 
     The file of a Custom workflow is relative to the working directory. Its exceptions, and those of the clients, reach
     the caller. Raises JobFailed with the same reasons as a real job.
     """
     trained, rounds = Counter[tuple[str, int]](), _Rounds()
     with tempfile.TemporaryDirectory() as name, closing(Network(faults)) as network:
-        config = _server_config(
-            Path(name), workflow, model, clients, required, exchange, privacy, examples, evaluate_only, accept
-        )
+        settings = (required, exchange, privacy, examples, evaluate_only, accept, failure_policy)
+        config = _server_config(Path(name), workflow, model, clients, *settings)
         for site_name, client in clients.items():
             site = Site(_site_config(config, site_name), network, faults.silent.get(site_name, frozenset()))
             script = client if isinstance(client, Script) else answering(client)
@@ -155,7 +167,7 @@ def run(
 def _serve(config: ServerConfig, network: Network, rounds: _Rounds) -> tuple[int, Sequence[JobWarning]]:
     """Run the remaining rounds, as one server process does; return the number of steps, and the warnings."""
     spec, kinds = config.job.spec, algorithm_of(config).task_kinds
-    limits = replace(limits_of(spec), wait_seconds=0.0, start_seconds=math.inf, active_seconds=math.inf)
+    limits = replace(limits_of(spec), start_seconds=math.inf, active_seconds=math.inf)
     names, required = sorted(network.sites), frozenset(spec.required_sites)
     coordinator = MortalCoordinator(
         network, names, required, limits, config.state, evaluators=spec.evaluators, attempt=config.attempt, kinds=kinds
@@ -181,6 +193,7 @@ def _server_config(
     examples: Mapping[str, int] | None = None,
     evaluate_only: Sequence[str] = (),
     accept: Sequence[Acceptance] = (),
+    failure_policy: FailurePolicy = FailurePolicy(),
 ) -> ServerConfig:
     """Return the configuration of a job. It is not validated: its trainer is empty, and its sites may have any name."""
     declared = examples or {}
@@ -198,6 +211,7 @@ def _server_config(
         model=of_model,
         privacy=privacy,
         accept=tuple(accept) or None,
+        failure_policy=failure_policy,
     )
     _check_evaluators(spec, evaluate_only)
     for rule in defaults.broken_rules(spec, defaults.CURRENT):

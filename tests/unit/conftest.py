@@ -141,7 +141,10 @@ def run_over_wire(
         return train
 
     accept = testing.run.__kwdefaults__["accept"]  # see `_idle_sites`
-    config = testing._server_config(folder, workflow, model, clients, required, exchange, accept=accept)
+    policy = testing.run.__kwdefaults__["failure_policy"]
+    config = testing._server_config(
+        folder, workflow, model, clients, required, exchange, accept=accept, failure_policy=policy
+    )
     rounds = testing._Rounds()
     limits = replace(limits_of(config.job.spec), wait_seconds=0.0, site_lost_seconds=30.0, start_seconds=30.0)
     kinds = algorithm_of(config).task_kinds

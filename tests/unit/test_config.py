@@ -75,6 +75,8 @@ KNOWN_TO_SERVERS = {
     "uid", "attempt", "trust_domain", "listen", "tls", "run", "state", "initial",
     "job.spec.workflow.options", "job.spec.workflow.options.evaluate",
     "job.spec.model", "job.spec.model.rounding",  # only in new jobs, which need a server of 0.6
+    "job.spec.failurePolicy", "job.spec.failurePolicy.defaultQuorum", "job.spec.failurePolicy.onQuorumLost",
+    "job.spec.failurePolicy.quorumTimeoutSeconds",
 }  # fmt: skip
 
 

@@ -26,6 +26,7 @@ PLACEMENT = Placement(server="server:8443", tls=Path("/tls"), work=Path("/work")
 # The fields of a job's spec that no site needs. An entry covers the fields below it.
 NOT_IN_ASSIGNMENT = {
     # For the server.
+    "failurePolicy.defaultQuorum",
     "failurePolicy.onQuorumLost",
     "failurePolicy.quorumTimeoutSeconds",
     "failurePolicy.siteLostSeconds",

@@ -27,6 +27,7 @@ SCRIPT_ENDED = "ScriptEnded"  # reason for exit code 0 before the job's end
 AFTER_LAST_ROUND = Absence("JobOver", "the script ended after its last round")  # the site has done its part
 NEW_RUN = "start a new run"  # `fedjob run` does not suggest --resume after a message with this remedy
 EVALUATE_ONLY_HINT = "if a site should never train, set evaluateOnly: true on it in spec.sites"
+ALL_SITES_HINT = "to go on without a site, remove it from spec.sites or set spec.workflow.quorum"
 _LOOP = "receive and send in `while fedjob.is_running()`"
 _UNCAUGHT = 1  # the exit code after any uncaught exception in Python
 

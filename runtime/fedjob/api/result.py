@@ -40,11 +40,13 @@ class Absence:
 
     reason: a CamelCase word that tools may rely on. message: for people.
     cause: the failure that the message quotes. With Declined it is the site's own word, with PeerLost its departure.
+    is_skip: the script has chosen to sit out the task. A site also declines one because something has failed.
     """
 
     reason: str
     message: str
     cause: Failure | None = field(default=None, compare=False)
+    is_skip: bool = field(default=False, compare=False)
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.message}"

@@ -282,9 +282,9 @@ def asks_for_dtypes(task: wire.Task) -> bool:
     return task.key.kind == OFFER.name and bool(task_meta(task).get(DTYPES))
 
 
-def declined(task: wire.Task, why: Failure | str) -> wire.Announce:
-    """Return the answer to a task that this site does not carry out."""
-    return declines.decline(task.key, why)
+def declined(task: wire.Task, why: Failure | str, *, is_skip: bool = False) -> wire.Announce:
+    """Return the answer to a task that this site does not carry out. is_skip: by the script's choice."""
+    return declines.decline(task.key, why, is_skip=is_skip)
 
 
 def why_failed(error: Exception) -> Failure | str:

@@ -341,12 +341,12 @@ class Session:
         self._finish_task(result.task, receipt, sent)
         return receipt
 
-    def skip(self, reason: str) -> Receipt:
-        """Decline the current task."""
-        return self._share_receipt(partial(self._skip, self.require_task(), reason))
+    def skip(self, reason: str, *, is_chosen: bool = True) -> Receipt:
+        """Decline the current task. is_chosen: the script sits it out, so nothing has failed."""
+        return self._share_receipt(partial(self._skip, self.require_task(), reason, is_chosen=is_chosen))
 
-    def _skip(self, task: wire.Task, reason: str) -> Receipt:
-        receipt = self.rank.skip(task, str(reason) or "no reason given")
+    def _skip(self, task: wire.Task, reason: str, *, is_chosen: bool) -> Receipt:
+        receipt = self.rank.skip(task, str(reason) or "no reason given", is_chosen=is_chosen)
         self._finish_task(task, receipt, None)
         return receipt
 

@@ -22,7 +22,8 @@ _EPSILON = "spec.privacy.differential.epsilon"
 _CALIBRATION = "spec.privacy.differential.calibration"
 # What the state on the disk was made with: the checkpoint, the answers of the running round, the first model.
 _FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
-NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples")  # differ after an upgrade alone
+# These differ after an upgrade alone.
+NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples", "spec.activeDeadlineSeconds")
 # A round's results are saved by the number of their task. Any other field of a workflow may change what a task says or
 # whom it asks; these only decide when a round or the job ends.
 _ENDS = re.compile(r"spec\.workflow\.(roundTimeoutSeconds|maxExamples|stopWhen)\b")

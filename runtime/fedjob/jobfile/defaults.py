@@ -71,6 +71,9 @@ CHANGED: Final[tuple[ChangedDefault, ...]] = (
     ChangedDefault("workflow.stop_when.goal", since="0.6", choose=_choose_stop_goal),
     ChangedDefault("model.best.goal", since=UNRECORDED, choose=_choose_best_goal),  # was required, so no job lacks it
     ChangedDefault("privacy.differential.delta", since="0.6", choose=delta.choose_default),
+    ChangedDefault("failure_policy.default_quorum", since="0.6", choose=lambda _: "All"),
+    ChangedDefault("failure_policy.on_quorum_lost", since="0.6", choose=lambda _: "Wait"),
+    ChangedDefault("failure_policy.quorum_timeout_seconds", since="0.6", choose=lambda _: 86_400),
 )
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from ..api import FederatedJob
 from ..api.result import JobResult
+from ..api.v1alpha1.fields import MAX_SECONDS
 from ..errors import StateError
 from ..jobfile import defaults
 from ..server.state.job_record import JobRecord
@@ -89,8 +90,11 @@ class Run:
 
     @property
     def longest_seconds(self) -> int:
-        """Time after which the job's deadlines have passed."""
-        return (self.job.spec.start_seconds + self.job.spec.active_deadline_seconds) * self.slowdown
+        """Time after which the job's deadlines have passed; a year if it has none."""
+        spec = self.job.spec
+        if spec.active_deadline_seconds is None:
+            return MAX_SECONDS
+        return (spec.start_seconds + spec.active_deadline_seconds) * self.slowdown
 
     @property
     def scripts(self) -> list[Process]:

@@ -76,10 +76,10 @@ class ResidentClient(Client):
 
     def _send_answer(self, answer: Answer) -> Receipt:
         if answer.announce.declined:
-            return self.skip(answer.announce.declined)
+            return self._session.skip(answer.announce.declined, is_chosen=answer.announce.skipped)
         header = read_header(answer.announce.header)
         if not isinstance(header, Header):
-            return self.skip(header.message)
+            return self._session.skip(header.message, is_chosen=False)
         self._described.description = header.description
         self._described.weight_source = header.weight_source
         self._rank.inputs = read_inputs(header.inputs)

@@ -172,6 +172,8 @@ def _offered(config: ServerConfig, coordinator: Coordinator) -> tuple[str, Tree 
         try:
             offer = coordinator.ask(name, Offer())
         except PeerFailed as e:
+            if coordinator.limits.needs_every_site and e.reason == "PeerLost":  # the next site's model may differ
+                raise JobFailed("QuorumNotMet", f"the initial model comes from {grouped([(name, e)])}") from None
             log.info("no initial model from %s", e)
             why.append((name, e))
         else:

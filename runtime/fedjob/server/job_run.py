@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 from ..algorithms import algorithm_for
@@ -95,7 +96,9 @@ def limits_of(spec: JobSpec) -> Limits:
         wait_seconds=policy.quorum_timeout_seconds if policy.on_quorum_lost == "Wait" else 0.0,
         site_lost_seconds=policy.site_lost_seconds,
         start_seconds=spec.start_seconds,
-        active_seconds=spec.active_deadline_seconds,
+        active_seconds=spec.active_deadline_seconds or math.inf,
+        needs_every_site=spec.needs_every_site,
+        allows_skips=spec.workflow.traits.starts_from_model or spec.workflow.traits.runs_user_code,
         params_type=exchanged(spec.model.exchange, spec.privacy)["params_type"],
         int8_diff=exchanged(spec.model.exchange)["int8_diff"],
         wire_dtype=spec.model.exchange.dtype,

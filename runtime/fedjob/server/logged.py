@@ -72,6 +72,8 @@ class Logged:
         self._recalled = self._recalled or asyncio.create_task(asyncio.to_thread(self._recall))
         await asyncio.shield(self._recalled)
         self._job.logged_at, self._written = time.monotonic(), self._written + 1
+        if said.values:
+            self._job.dispatcher.sites.note_progress(site)
         for warning in said.warnings[: SITE_WARNINGS.value]:
             reason = warning.reason if REASON.fullmatch(warning.reason) else "Warning"
             self._job.warnings.add(reason, warning.message, site)

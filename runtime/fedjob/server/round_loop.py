@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator
 from functools import cache, partial
 
+from ..api.endings import ALL_SITES_HINT
 from ..api.v1alpha1.defects import KINDS
 from ..api.v1alpha1.workflows.custom import file_of
 from ..base.text.absences import grouped
-from ..base.text.formatting import plural
+from ..base.text.formatting import names_text, plural
 from ..errors import FedJobError, JobFailed
 from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
@@ -48,12 +49,13 @@ class RoundLoop:
                 if self._is_trained():
                     break
         unchanged_model.require_training(self._run, self.state)
+        _require_every_site(self._run)
 
     def _is_trained(self) -> bool:
         return self.state.round >= self.plan.workflow.rounds
 
     def evaluate(self) -> str:
-        """Run the final evaluation, which only a defect can make fail the job.
+        """Run the final evaluation, which fails the job only for a defect, or if the job does nothing else.
 
         Returns which sites did not evaluate the model, and why; "" if all did.
         """
@@ -61,7 +63,8 @@ class RoundLoop:
             for _ in self._run_rounds():
                 pass
         except FedJobError as e:
-            if isinstance(e, JobFailed) and e.reason in KINDS:
+            is_result = self._run.spec.needs_every_site and self._run.spec.workflow.rounds == 0
+            if isinstance(e, JobFailed) and (e.reason in KINDS or is_result):
                 raise
             log.error("final evaluation failed: %s", e)
             return f"the final model was not evaluated: {e}"
@@ -126,6 +129,20 @@ class RoundLoop:
         has_rounds_left = run.progress.completed_rounds < run.progress.total_rounds
         is_at_risk = held_models.is_model_at_risk(state, run.spec.workflow)
         return run.coordinator.pausing and has_rounds_left and not is_at_risk
+
+
+def _require_every_site(run: JobRun) -> None:
+    """Raise JobFailed if the job needs every site, and one has skipped all of its rounds."""
+    if not run.spec.needs_every_site:
+        return
+    rounds = run.progress.completed_rounds
+    idle = [
+        site
+        for site, part in run.progress.participation.items()
+        if site in run.coordinator.clients and part.asked == rounds and not part.answered
+    ]
+    if idle:
+        raise JobFailed("QuorumNotMet", f"{names_text(sorted(idle))} contributed to no round; {ALL_SITES_HINT}")
 
 
 def _describe_missing_scores(progress: JobProgress) -> str:

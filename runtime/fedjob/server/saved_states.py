@@ -15,6 +15,7 @@ from .job_run import JobRun, algorithm_of
 from .state import checkpoint
 from .stop_rule import plan_rounds
 
+_LONGEST_SYNC_SECONDS = 86_400.0
 CHECKPOINT = "checkpoint"
 
 
@@ -113,7 +114,7 @@ class StateSaver:
     def close(self) -> None:
         """Wait until the newest state is synced, but hardly beyond the job's deadline."""
         seconds_left = self._coordinator.limits.active_seconds - self._coordinator.running_seconds()
-        self._background.close(max(seconds_left, 1.0))
+        self._background.close(min(max(seconds_left, 1.0), _LONGEST_SYNC_SECONDS))
 
 
 def _sync_now(run: JobRun) -> None:

@@ -156,7 +156,9 @@ class Peers(Protocol):
 
         to: names of the sites. task: the same for each.
         quorum: fewest results; 0: any number, without required sites. close: "Deadline" waits for all sites
-        until the round's deadline; "Quorum" closes the round with the quorum-th result.
+        until the round's deadline; "Quorum" closes the round with the quorum-th result. Unless the job sets
+        `workflow.quorum`, "Deadline" also waits for late and lost sites, and with a quorum above 0 it needs the
+        result of every site that does not skip.
         Raises JobFailed (QuorumNotMet) from the iteration if too few results can arrive.
         """
 
@@ -173,6 +175,10 @@ class ServerPeers(Peers, Protocol):
     @property
     def required(self) -> frozenset[str]:
         """Sites without whose update a round does not count."""
+
+    @property
+    def needed(self) -> frozenset[str]:
+        """Sites that a workflow must not leave out of a round unless they skip it: by default all, else `required`."""
 
     @property
     def clip(self) -> float | None:

@@ -87,11 +87,12 @@ def test_a_server_does_not_wait_for_others_without_a_required_site(tmp_path: Pat
         server.await_sites(2)
 
 
-def test_a_job_that_waits_for_its_quorum_does_not_fail(tmp_path: Path) -> None:
+def test_a_job_does_not_wait_for_scripts_that_have_ended(tmp_path: Path) -> None:
     server = coordinator(tmp_path, wait_seconds=600.0)
     for name in "ab":
         SiteEvents(server).gone(name, SCRIPT_ENDED, "")
-    server.await_sites(2)
+    with pytest.raises(JobFailed, match=r"^QuorumUnreachable: 0 of 2 sites remain"):
+        server.await_sites(2)
 
 
 def test_a_process_killed_by_a_signal_has_no_error_message() -> None:

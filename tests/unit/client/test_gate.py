@@ -128,6 +128,7 @@ def test_all_warnings_of_fedjob_at_a_site_keep_their_reason():
     assert set(re.findall(r"[A-Z]\w+", Untrusted.__doc__.partition("reason:")[2])) <= withheld.WARNINGS
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_what_has_no_purpose_in_the_workflow_stays(job):
     def script(got):
         line, tensors = fedjob.client.joined()._session.rank._gate, flatten({SECRET: np.ones(1)})
@@ -149,6 +150,7 @@ def test_what_has_no_purpose_in_the_workflow_stays(job):
 # --------------------------------------------------------------------------------------------------------- rounds
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_trains_no_more_rounds_than_it_has_accepted(job):
     job.settings["a"] = {"workflow": workflow("FedAvg", 2).model_dump(by_alias=True)}
     result = testing.run(workflow("FedAvg", 3), START, dict.fromkeys("abc", echo))
@@ -180,6 +182,7 @@ def server(peers, s, w, options):
 
 
 @pytest.mark.parametrize("withholds", [False, True])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_leader_names_the_reason_of_a_refusal_but_not_the_tensor(job, withholds, caplog):
     job.settings["*"] = {"withhold_words": withholds}
     sites = {"a": echo, "b": echo, "c": lambda got: FLModel(params={**got.params, "w": np.ones(47, "f4")})}
@@ -196,6 +199,7 @@ def test_a_tensor_name_that_the_server_would_quote_stays(job):
 
 
 @pytest.mark.parametrize("withholds", [False, True])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_split_still_blames_the_site_that_sent_a_bad_batch(job, withholds):
     def top(got):
         with got.cut as cut:
@@ -213,6 +217,7 @@ def test_split_still_blames_the_site_that_sent_a_bad_batch(job, withholds):
 
 
 @pytest.mark.parametrize("text", [SECRET, f"a: BadBatch: {SECRET}", f"{SECRET}: BadBatch: x", f"a: {SECRET}: x"])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_skip_reason_stays_also_in_the_form_of_the_protocol(job, text):
     def skips(_):
         raise testing.Decline(text)
@@ -236,6 +241,7 @@ def test_a_skip_reason_stays_also_in_the_form_of_the_protocol(job, text):
     ],
 )
 @pytest.mark.parametrize("in_the_text", [True, False])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_cause_leaves_only_from_the_allow_list_and_with_its_text(job, settings, cause, leaves, in_the_text):
     def script():
         fedjob.init()
@@ -496,6 +502,7 @@ def test_the_audit_log_tells_whether_the_text_of_a_farewell_has_left(job, withho
 
 
 @pytest.mark.parametrize("limit", ["none", "metrics", "noise"])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_changes_to_a_tokenizer_are_recorded_or_withheld(job, limit):
     settings = ModelSettings("Llama", config={"label": SECRET}, tokenizer={"chat_template.jinja": {"whole": SECRET}})
 

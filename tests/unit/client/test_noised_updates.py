@@ -268,6 +268,7 @@ def test_a_training_counts_once_if_its_task_returns_after_a_failed_second_downlo
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_skipped_training_counts_and_a_killed_one_does_not():
     def skipping():
         fedjob.receive()
@@ -287,6 +288,7 @@ def test_a_skipped_training_counts_and_a_killed_one_does_not():
     assert (result.history[0].contributors, wire.of("a")[0].counted) == (("a", "b"), 1)
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_training_is_counted_before_a_result_without_params_keeps_its_state(monkeypatch):
     counts = []
     monkeypatch.setattr(kept_state, "save", lambda *_: counts.append(spending(config()).trainings))
@@ -308,6 +310,7 @@ def _damage(path):
     ],
     ids=["altered", "empty", "lost", "restored"],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_without_its_true_record_trains_no_more(harm):
     def script():
         for _ in range(2):
@@ -320,6 +323,7 @@ def test_a_site_without_its_true_record_trains_no_more(harm):
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_job_with_more_rounds_gets_only_what_is_left_of_epsilon():
     def script():
         earlier = noise_of(privacy(), 2, None)  # one of two rounds has spent as much as three of six

@@ -83,6 +83,7 @@ spec:
     serverRestarts: 1
     siteRestarts: 0
     refillOnRounds: 2
+    defaultQuorum: All
     onQuorumLost: Wait
     quorumTimeoutSeconds: 10
     siteLostSeconds: 20

@@ -63,6 +63,7 @@ def test_too_few_iterations_give_no_result():
         (lambda t: t.drop(columns="year"), "no column 'year'"),
     ],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_declines_and_the_others_are_fitted(change, said):
     tables, options = hospitals("Logistic"), describe_model("Logistic")
     result = run({**tables, "a": change(tables.pop("a"))}, options)
@@ -80,6 +81,7 @@ def test_a_site_declines_if_its_exposure_singles_out_a_row():
     assert "'years' sets fewer than 3 rows apart" in fail({"a": table}, describe_model("Poisson"))
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_codes_that_are_equal_as_numbers_are_not_merged():
     codes = ["250.1", "250.10"]
     tables = {site: t.assign(icd=(codes * len(t))[: len(t)]) for site, t in hospitals("Linear").items()}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import gc
 import threading
@@ -266,13 +265,11 @@ def test_a_new_server_knows_which_sites_have_departed_and_which_are_back(tmp_pat
     assert [site.left for site in begun(tmp_path).sites()] == [Absence("Evicted", "a is full"), None]
 
 
-@pytest.mark.parametrize(("wait", "fails"), [(0.0, True), (30.0, False)])
-def test_a_quorum_out_of_reach_fails_the_job_unless_it_waits_for_sites(
-    wait: float, fails: bool, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("wait", [0.0, 30.0])
+def test_a_quorum_out_of_reach_fails_the_job(wait: float, tmp_path: Path) -> None:
     coordinator = timed(tmp_path, Minutes(), wait_seconds=wait)
     SiteEvents(coordinator).gone("b", "Evicted", "full")
-    with pytest.raises(JobFailed, match="b") if fails else contextlib.nullcontext():
+    with pytest.raises(JobFailed, match="b"):
         coordinator.dispatcher.sites.check_quorum_reachable(2)
     coordinator.dispatcher.sites.check_quorum_reachable(1)
 

@@ -61,6 +61,7 @@ def test_the_matrix_has_every_model_at_every_site_and_the_round_has_their_own():
     assert {(cell.model, cell.site): cell.metrics for cell in crossed.details.matrix} == expected
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_that_declines_costs_the_others_nothing_unless_the_round_needs_it():
     final = {}
     clients = {"a": with_momentum("a", final), "b": declines, "c": with_momentum("c", final)}

@@ -65,6 +65,7 @@ def test_law_each_cell_is_a_sites_score_of_a_model_and_the_diagonal_its_own(
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("rounds", [0, 2])
 @pytest.mark.parametrize("exchange", [Exchange(), Exchange(params="Diff", dtype="F16")], ids=["weights", "differences"])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_between_sites_the_model_and_the_matrix_are_the_same(rounds: int, exchange: Exchange) -> None:
     def wrong(model: FLModel) -> FLModel:
         return FLModel(params={**START, "w": np.full(1, np.nan)})
@@ -117,6 +118,7 @@ def test_law_a_missing_cell_has_a_reason_and_no_number() -> None:
 
 
 @pytest.mark.parametrize(("w", "why"), [(np.ones(2), "WrongShape"), (np.full(1, np.nan), "NotFinite")])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_an_invalid_model_reaches_no_site_and_does_not_fail_the_job(w: Any, why: str) -> None:
     clients = {"a": site(2.0, submit=lambda _: FLModel(params={**START, "w": w}), score=declines)}
     own, overall = testing.run(ALONE, START, clients).history[-1].details.matrix

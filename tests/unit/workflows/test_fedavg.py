@@ -77,6 +77,7 @@ def test_law_one_client_gets_its_own_bytes_back(network: Network) -> None:
     assert result.params["w"].tobytes() == expected.tobytes()
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_client_that_declines_is_left_out_of_the_round_by_name(network: Network) -> None:
     def declines(_: FLModel) -> FLModel:
         raise testing.Decline("no data today")
@@ -86,6 +87,7 @@ def test_a_client_that_declines_is_left_out_of_the_round_by_name(network: Networ
     assert result.missing[TaskKey("Train", 0)]["site-0"].reason == "Declined"
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_an_update_with_nan_is_refused_by_name_and_the_job_goes_on(network: Network) -> None:
     def diverges(model: FLModel) -> FLModel:
         return FLModel(params={"w": model.params["w"] * np.float32("nan"), "steps": model.params["steps"]})
@@ -95,6 +97,7 @@ def test_an_update_with_nan_is_refused_by_name_and_the_job_goes_on(network: Netw
     assert np.isfinite(result.params["w"]).all()
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_an_update_of_another_shape_is_refused_by_name(network: Network) -> None:
     def grows(model: FLModel) -> FLModel:
         return FLModel(params={"w": np.zeros(6, np.float32), "steps": model.params["steps"]})
@@ -195,6 +198,7 @@ def test_law_a_server_killed_before_any_call_ends_with_the_same_bytes_and_nobody
         assert set(killed.trained.values()) <= {0, 1}
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_silent_site_is_left_out_at_the_deadline_and_is_back_in_the_next_round() -> None:
     faults = testing.Faults(silent={"site-1": frozenset({0})})
     result = testing.run(FedAvg(rounds=2), START, FOUR, faults=faults)

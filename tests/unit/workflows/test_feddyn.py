@@ -13,6 +13,7 @@ from fedjob.testing import Faults, run
 from harness.quadratics import START, error, optimum, sites, workflow
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_h_is_the_mean_of_the_sites_states() -> None:
     clients = sites()
     run(workflow("FedDyn", 4, alpha=0.7), START, clients, faults=Faults(silent={"s1": frozenset({1})}))

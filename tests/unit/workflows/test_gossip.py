@@ -77,6 +77,7 @@ def test_law_a_seed_gives_the_same_bytes_whatever_is_killed(crash_points) -> Non
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_no_mass_is_lost_with_a_site(crash_points) -> None:
     for k in crash_points(range(0, testing.run(Gossip(rounds=2), ZERO, FOUR).calls, 17)):
         result = testing.run(Gossip(rounds=2), ZERO, FOUR, faults=Faults(k, crashes={k: Crash("b", math.inf)}))
@@ -84,6 +85,7 @@ def test_law_no_mass_is_lost_with_a_site(crash_points) -> None:
 
 
 @pytest.mark.parametrize("script", [declines, averaging(math.nan)])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_without_an_update_keeps_its_model_and_mass(script: testing.Client) -> None:
     result = testing.run(Gossip(rounds=2), ZERO, {**FOUR, "d": script})
     assert (result.params["w"][0], result.history[1].details.weights["d"]) == (pytest.approx(9 / 4), 1 / 4)

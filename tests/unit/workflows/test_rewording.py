@@ -54,6 +54,7 @@ def reword_decline(announce):
         announce.declined = "b: Interrupted: these words blame another site for another reason"
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_split_leaves_out_the_site_that_sent_a_bad_batch(on_the_wire):
     on_the_wire(reword_decline)
     result = testing.run(workflow("Split", 1), HALVES, {"a": bottom(np.nan), "b": bottom(1.0), "top": top})
@@ -77,6 +78,7 @@ def reword_refusal(announce: wire.Announce):
 
 
 @pytest.mark.usefixtures("_idle_sites")
+@pytest.mark.usefixtures("_majority_quorum")
 def test_swarm_leaves_out_the_update_that_its_leader_refuses(on_the_wire):
     on_the_wire(reword_refusal)
     sites = {"a": echo, "b": echo, "c": lambda _: FLModel(params={"w": np.ones(47)})}

@@ -110,6 +110,7 @@ def test_a_script_keeps_its_own_state_beside_the_variate() -> None:
     assert kept == [None, {"round": 0}, {"round": 1}]
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_an_update_of_another_shape_is_refused_as_under_fedavg() -> None:
     def grows(received: FLModel) -> FLModel:
         return replace(sites()["s0"](received), params={"v": np.zeros(4)})

@@ -227,6 +227,7 @@ def test_a_site_that_does_not_dither_16_bits_fails_the_job_before_the_sum_is_ope
         (FLModel(params=MODEL, optimizer_params={"m": update("d", 0)}), "would bypass secure aggregation"),
     ],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_makes_the_checks_that_the_server_cannot(observer, sent, why):
     result = testing.run(FedAvg(rounds=1), MODEL, clients("abc") | {"d": lambda _: sent}, privacy=MASKS)
     assert_plain_mean(result)
@@ -306,6 +307,7 @@ def crashing(*crashes):
 
 
 @pytest.mark.quick
+@pytest.mark.usefixtures("_majority_quorum")
 def test_after_a_dropout_the_others_mask_again_without_training(observer, monkeypatch):
     at_task(monkeypatch, "Mask", crashing(Crash("b", away_seconds=math.inf)))
     result = run(FedAvg(rounds=1))
@@ -339,11 +341,12 @@ def test_a_damaged_update_is_not_masked(monkeypatch, file):
 
 
 @pytest.mark.parametrize(("sites", "required"), [("abcd", ()), ("abc", ()), ("abcd", ("b",))])
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_that_always_loses_its_update_is_left_out(monkeypatch, sites, required):
     find = FrozenUpdates.find
     monkeypatch.setattr(FrozenUpdates, "find", lambda s, *a: None if "site-b" in str(s._folder) else find(s, *a))
     if len(sites) == 3 or required:
-        with pytest.raises(JobFailed, match=r"3 masked updates needed.*b: UpdateLost: no masked update in 3 tries"):
+        with pytest.raises(JobFailed, match=r"masked updates needed.*b: UpdateLost: no masked update in 3 tries"):
             run(FedAvg(rounds=1), sites, required=required)
         return
     result = run(FedAvg(rounds=1), sites)
@@ -463,6 +466,7 @@ def test_wrong_masks_or_shares_fail_the_job_and_not_the_model(monkeypatch, metho
         ("masked", lambda _: b"few", "first missing"),
     ],
 )  # fmt: skip
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_malformed_part_costs_only_its_site(monkeypatch, part, wrong, why):
     submit = Site.submit
 
@@ -519,6 +523,7 @@ def test_no_site_masks_for_a_roster_that_it_would_not_derive(observer, monkeypat
 
 
 @pytest.mark.security
+@pytest.mark.usefixtures("_majority_quorum")
 def test_no_site_masks_for_fewer_than_its_policy_demands(observer, monkeypatch):
     made = testing._site_config
     monkeypatch.setattr(testing, "_site_config", lambda *a: made(*a).model_copy(update={"min_sites": 5}))

@@ -133,6 +133,7 @@ def test_law_no_mean_is_pooled_if_sites_withhold_theirs_because_of_their_values(
     assert coverage.notes([result])[0].startswith("x: of 1 of 3 sites, without a, b: too few values differ")
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_each_figure_names_the_sites_and_rows_that_it_lacks() -> None:
     workflow = job()
 
@@ -254,6 +255,7 @@ def test_a_summary_needs_remarks_and_a_reason_for_an_empty_row() -> None:
         assert "reason" in summaries.problem(task, {"rows": [[0, 0, 0]], "remarks": [remarks]})
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_a_hostile_site_changes_no_number_and_counts_against_the_quorum() -> None:
     def hostile(task: FLModel) -> FLModel:
         return FLModel(metrics={}, meta={"rows": [[5] * 18 + [-5] if task.current_round else [5, np.inf, 0]]})

@@ -131,6 +131,7 @@ def test_law_the_mean_of_a_leader_that_was_replaced_is_refused(
     ("w", "reason"),
     [(np.full(5, np.nan, np.float32), "NotFinite"), (START["w"][:2], "WrongShape"), (LARGE["w"], "TooLarge")],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_the_leader_refuses_what_a_server_would(w: Any, reason: str) -> None:
     kept = []
 

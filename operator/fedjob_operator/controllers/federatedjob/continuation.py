@@ -96,7 +96,7 @@ def objection(spec: JobSpec, failed: PersistedState, seen: Observed, hopeless: J
 def _used_up(spec: JobSpec, failed: PersistedState) -> int | None:
     """Return the seconds that count towards spec.activeDeadlineSeconds if none are left, by either clock."""
     assert failed.verdict is not None
-    if failed.running_at is None or failed.ended_at is None:
+    if spec.active_deadline_seconds is None or failed.running_at is None or failed.ended_at is None:
         return None
     used = int(failed.active_seconds(failed.ended_at)) - spec.start_seconds
     if RAN_SECONDS in failed.verdict.values:

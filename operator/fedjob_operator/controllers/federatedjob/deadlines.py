@@ -6,6 +6,7 @@ The server enforces them too; the operator covers the servers that cannot.
 from __future__ import annotations
 
 from fedjob.api.result import JobResult
+from fedjob.api.v1alpha1.fields import MAX_SECONDS
 
 from ..common.conditions import TRUE, State
 from . import liveness
@@ -42,7 +43,7 @@ def schedule_check(context: Context, memory: PersistedState) -> float | None:
 
 def _seconds_to_finish(context: Context) -> int:
     """Return the time that the job has from its start to its result."""
-    return context.spec.start_seconds + context.spec.active_deadline_seconds
+    return context.spec.start_seconds + (context.spec.active_deadline_seconds or MAX_SECONDS)
 
 
 def _seconds_to_deliver(context: Context) -> float:

@@ -652,22 +652,34 @@ class FailurePolicy(Part):
     refill_on_rounds: int = Field(
         default=1, ge=1, le=100_000, description="Completed rounds after which the restart counts are reset."
     )
+    default_quorum: Literal["All", "Majority"] = Field(
+        default="Majority",
+        json_schema_extra=hide_default,
+        description="Whose results a round needs if workflow.quorum is not set. All: those of every site that it asks, "
+        "except sites that skip it. Majority: those of more than half, so an outage can change the result. FedBuff, "
+        "close: Quorum and startWhen: Quorum imply Majority. Default: All.",
+    )
     on_quorum_lost: Literal["Wait", "Fail"] = Field(
         default="Fail",
-        description="What happens when a round cannot reach its quorum. Fail: the job fails. Wait: the round "
-        "waits for missing sites until quorumTimeoutSeconds after its deadline.",
+        json_schema_extra=hide_default,
+        description="What happens when a round lacks a site that it needs. Wait: the round waits for "
+        "quorumTimeoutSeconds. Fail: the job fails once the site is lost or misses the round's deadline. Default: Wait.",
     )
     quorum_timeout_seconds: int = Field(
         default=1800,
         ge=0,
         le=MAX_ROUND_SECONDS,
-        description="Seconds that a round waits for missing sites after its deadline, if onQuorumLost is Wait.",
+        json_schema_extra=hide_default,
+        description="Seconds that a round waits for missing sites, if onQuorumLost is Wait. They count from the round's "
+        "deadline, or from a site's last transfer or fedjob.log() if that is later. The job then fails, and can be "
+        "resumed. Default: 86400.",
     )
     site_lost_seconds: int = Field(
         default=300,
         ge=1,
         le=MAX_ROUND_SECONDS,
-        description="Seconds without a connected client after which a round proceeds without the site.",
+        description="Seconds without a connected client after which a site counts as lost. A round that does not "
+        "need it then proceeds without it.",
     )
     server_lost_seconds: int = Field(
         default=7200,
@@ -718,8 +730,11 @@ class JobSpec(Part):
         description="Seconds within which the job must be running. Otherwise it fails. Each MiB of model.base adds a "
         "second.",
     )
-    active_deadline_seconds: int = Field(
-        default=86_400, ge=1, le=MAX_SECONDS, description="Seconds that the job may run before it fails."
+    active_deadline_seconds: int | None = Field(
+        default=None,
+        ge=1,
+        le=MAX_SECONDS,
+        description="Seconds that the job may run before it fails. Default: no limit while it makes progress.",
     )
     suspend: bool = Field(
         default=False,
@@ -824,6 +839,13 @@ class JobSpec(Part):
     def effective_quorum(self) -> int:
         """Minimum number of results for a round to count."""
         return least_updates(self.privacy, self.workflow, len(self.training_sites), len(self.required_sites))
+
+    @property
+    def needs_every_site(self) -> bool:
+        """Whether a round needs the result of every site that it asks, except those that skip it."""
+        workflow = self.workflow
+        has_quorum = workflow.quorum is not None or "Quorum" in (workflow.close, self.start_when)
+        return self.failure_policy.default_quorum == "All" and not has_quorum and not workflow.traits.is_asynchronous
 
     @property
     def best(self) -> Best | None:

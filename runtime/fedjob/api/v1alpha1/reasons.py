@@ -493,10 +493,9 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Fix the problems that the message names, then resume the job. Or lower spec.workflow.quorum.",
             ),
             "QuorumNotMet": Reason(
-                "A round ended with fewer results than the quorum; the message has the reason for each missing result.",
-                "Fix the problems that the message names, then resume the job. Or lower "
-                "spec.workflow.quorum, raise spec.workflow.roundTimeoutSeconds, or set "
-                "spec.failurePolicy.onQuorumLost to Wait.",
+                "A round lacks a result that it needs, by default that of any site. The message has the reason for each.",
+                "Fix the problems that the message names, then resume the job. To go on without a site, remove it or "
+                "set spec.workflow.quorum. For slower sites, raise spec.workflow.roundTimeoutSeconds.",
             ),
             "NoInitialModel": Reason(
                 "No site offered an initial model.",

@@ -71,8 +71,9 @@ class Workflow(Part):
         default=None,
         ge=1,
         le=1024,
-        description="Minimum number of results for a round to count. Default: more than half of the sampled "
-        "sites, and at least the number of required sites; 1 of two sampled sites if close is Quorum.",
+        description="Minimum number of results for a round to count. A round then proceeds without late and "
+        "lost sites. Default: every sampled site that does not skip the round, and more than half of the sampled sites. "
+        "With close: Quorum, more than half, or 1 of two.",
     )
     clients_per_round: int = Field(
         default=0,
@@ -90,7 +91,8 @@ class Workflow(Part):
         default=3600,
         ge=1,
         le=MAX_ROUND_SECONDS,
-        description="Deadline of a round, in seconds. A site that misses it is left out of that round, not of the job.",
+        description="Deadline of a round, in seconds. A round that has its quorum then proceeds without the slower sites. "
+        "Any other waits for them, as failurePolicy.onQuorumLost says.",
     )
     max_examples: int | None = Field(
         default=None,

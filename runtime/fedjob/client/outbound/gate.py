@@ -75,7 +75,7 @@ class Gate(Layer):
         """See `ServerConnection.submit`. If a result may not leave, its task is declined instead."""
         key, result = announce.key, not announce.HasField("rule")
         if announce.declined:
-            return self._decline(key, self._why_declined(announce))
+            return self._decline(key, self._why_declined(announce), is_skip=announce.skipped)
         named = {part.name: encoder for part, encoder in zip(announce.parts, parts, strict=True)}
         if (purpose := purpose_of(self._workflow, key.kind, result=result, masks=self._masks)) is None:
             return self._refuse(key, f"{key.kind} has no purpose in the workflow {self._workflow}", result=result)
@@ -200,8 +200,8 @@ class Gate(Layer):
             return withheld.declined_under_noise(why, self._config.site)
         return withheld.declined(why, self._config.sites)
 
-    def _decline(self, key: wire.Key, why: Failure | str) -> wire.Verdict:
-        leaving = declines.decline(key, why)
+    def _decline(self, key: wire.Key, why: Failure | str, *, is_skip: bool = False) -> wire.Verdict:
+        leaving = declines.decline(key, why, is_skip=is_skip)
         self._releases.add(Purpose.DECLINED_TASK, _receiver(key), key.round, len(leaving.declined.encode()))
         return self._inner.submit(leaving, ())
 

@@ -245,8 +245,8 @@ class FirstRank(Rank):
         return scores
 
     @override
-    def skip(self, task: wire.Task, reason: str) -> Receipt:
-        return _receipt_of(self._top.submit(messages.declined(task, reason), ()))
+    def skip(self, task: wire.Task, reason: str, *, is_chosen: bool) -> Receipt:
+        return _receipt_of(self._top.submit(messages.declined(task, reason, is_skip=is_chosen), ()))
 
     @override
     def finish_task(self, task: wire.Task) -> None:

@@ -42,7 +42,7 @@ class Rank(Protocol):
     def send(self, result: Result) -> tuple[Receipt, Result | None]:
         """Upload a result. Return the server's decision, and the result as it was sent, if it was."""
 
-    def skip(self, task: wire.Task, reason: str) -> Receipt:
+    def skip(self, task: wire.Task, reason: str, *, is_chosen: bool) -> Receipt:
         """Decline a task."""
 
     def finish_task(self, task: wire.Task) -> None:
@@ -100,7 +100,7 @@ class OtherRank(Rank):
         return Receipt(True), None
 
     @override
-    def skip(self, task: wire.Task, reason: str) -> Receipt:
+    def skip(self, task: wire.Task, reason: str, *, is_chosen: bool) -> Receipt:
         """Send nothing."""
         return Receipt(True)
 

@@ -183,6 +183,7 @@ def _bare(announce: wire.Announce) -> wire.Announce:
         parts=[wire.Part(name=part.name, size=part.size) for part in announce.parts],
         header=header.decode(errors="ignore"),
         declined=announce.declined,
+        skipped=announce.skipped,
         cause=announce.cause if announce.HasField("cause") else None,
     )
 

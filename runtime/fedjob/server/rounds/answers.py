@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 
-from ...api.endings import EVALUATE_ONLY_HINT
+from ...api.endings import ALL_SITES_HINT, EVALUATE_ONLY_HINT
 from ...errors import JobFailed
 from ...workflows.peers import Message
 from .dispatcher import Dispatcher
@@ -81,11 +81,16 @@ class Answers:
         for task in self._states():
             if task.unmet and not task.closed:
                 self._dispatcher.sites.check_quorum_reachable(task.rule.quorum if task.rule else 0)
-                raise JobFailed("QuorumNotMet", f"{task.key.text}: {task.unmet}{self._suggest_role(task)}")
+                raise JobFailed("QuorumNotMet", f"{task.key.text}: {task.unmet}{self._suggest_remedy(task)}")
+
+    def _suggest_remedy(self, task: TaskState) -> str:
+        if role := self._suggest_role(task):
+            return role
+        return f"; {ALL_SITES_HINT}" if task.rule and task.rule.needs_all and task.answered else ""
 
     def _suggest_role(self, task: TaskState) -> str:
         """Return a hint if a script has skipped the very first training, as one that only wants to evaluate does."""
         kind = self._dispatcher.kinds[task.key.kind]
         is_first_training = kind.trains and not kind.holds and task.key.round == 0
-        skipped = sum(why.reason == "Declined" and why.cause is None for why in task.out.values())
+        skipped = sum(why.is_skip for why in task.out.values())
         return f"; {EVALUATE_ONLY_HINT}" if is_first_training and 0 < skipped < len(task.sites) else ""

@@ -136,13 +136,18 @@ class Coordinator:
         return self._sites.training
 
     @property
+    def needed(self) -> frozenset[str]:
+        """See `ServerPeers.needed`."""
+        return frozenset(self.clients) if self.limits.needs_every_site else self.required
+
+    @property
     def clip(self) -> float | None:
         """See `ServerPeers.clip`."""
         return self.limits.clip
 
     def ask(self, to: str, task: Message) -> Message:
         """See `Peers.ask`."""
-        key = self._server_tasks.send(task, frozenset([to]), Rule(1, self.limits.round_seconds))
+        key = self._server_tasks.send(task, frozenset([to]), self.limits.choose_rule(1))
         try:
             return self._answers(key).all()[0]
         except JobFailed as e:
@@ -154,10 +159,26 @@ class Coordinator:
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""
         self.raise_site_defect()  # or a masked round would begin to open its sum, and could not run again
-        required = frozenset() if self.kinds[task.kind].ignores_required else self.required
-        rule = Rule(quorum, self.limits.round_seconds, close, required, self.limits.wait_seconds)
+        rule = self._choose_rule(self.kinds[task.kind], quorum, close)
         key = self._server_tasks.send(task, frozenset(to), rule)
         return self._answers(key)
+
+    def _choose_rule(self, kind: TaskKind, quorum: int, close: Close) -> Rule:
+        limits = self.limits
+        awaits_all = limits.needs_every_site and close == "Deadline" and not kind.ignores_required
+        # A workflow passes a quorum of 0 if it counts the updates itself, and for evaluations, which in a job without
+        # training rounds are the result.
+        makes_result = quorum > 0 or kind.trains or limits.rounds == 0
+        return Rule(
+            quorum=quorum,
+            deadline_seconds=limits.round_seconds,
+            close=close,
+            required=frozenset() if kind.ignores_required else self.required,
+            wait_seconds=limits.wait_seconds,
+            awaits_all=awaits_all,
+            needs_all=awaits_all and makes_result,
+            allows_skips=limits.allows_skips,
+        )
 
     def _answers(self, key: TaskKey) -> Answers:
         return Answers(self.dispatcher, self._server_tasks, key, self._collect)

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from ...api import Acceptance
 from ...model import ParamsType
 from ...tensors.precision import KEEP
+from .quorum import Rule
 
 
 @dataclass(frozen=True)
@@ -24,6 +25,8 @@ class Limits:
     site_lost_seconds: float
     start_seconds: float
     active_seconds: float
+    needs_every_site: bool = False  # see `JobSpec`
+    allows_skips: bool = True  # a script may sit out a round that needs every site
     params_type: str = ParamsType.FULL
     wire_dtype: str = KEEP
     rounds_stochastically: bool = False  # whether sites round weights as spec.model.rounding: Stochastic asks
@@ -37,6 +40,11 @@ class Limits:
     oldest_client: tuple[int, int] | None = None  # see `ServerConfig`
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`
+
+    def choose_rule(self, quorum: int) -> Rule:
+        """Return the rule of a task whose sender copes with a missing result. By default, it first waits for it."""
+        wait_seconds = self.wait_seconds if self.needs_every_site else 0.0
+        return Rule(quorum, self.round_seconds, wait_seconds=wait_seconds, awaits_all=self.needs_every_site)
 
     def slowed(self, factor: int) -> Limits:
         """Return the limits for sites that get only one part in `factor` of the time."""

@@ -19,6 +19,7 @@ A revoked site is out of every task: none waits for it, so that whatever it is s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Any, Literal
 
@@ -163,10 +164,18 @@ class Machine:
     def votes(self, task: TaskState, now: float) -> Votes:
         """Return the state of a task at its sites, for `quorum.decide`."""
         awaited = task.sites - task.answered.keys() - task.out.keys() if not task.closed else ()
-        away = [site for name in awaited if (site := self.sites[name]).stream is None]
-        left, lost = absences(away, now, self._site_lost_seconds)
-        out = {**task.out, **left}
-        return Votes(task.sites, frozenset(task.answered), out, lost, lambda name: silence(self.sites[name]))
+        members = [self.sites[name] for name in awaited]
+        left, lost = absences((site for site in members if site.stream is None), now, self._site_lost_seconds)
+        progress_at = max((site.progress_at for site in members if site.stream is not None), default=-math.inf)
+        return Votes(
+            sites=task.sites,
+            answered=frozenset(task.answered),
+            out={**task.out, **left},
+            lost=lost,
+            silent=lambda name: silence(self.sites[name]),
+            crashed=frozenset(name for name in lost if self.sites[name].said),
+            quiet_seconds=now - progress_at,
+        )
 
     # ---------------------------------------------------------------------------------------------------- sites
 

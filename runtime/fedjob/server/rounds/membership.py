@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -45,6 +46,7 @@ class Member:
     asked_at: float = 0.0
     fetched_at: float = 0.0
     sending_at: float = 0.0
+    progress_at: float = -math.inf  # when it last moved bytes of a task or a result, or logged a value
     bytes_down: int = 0
     bytes_up: int = 0
     bytes_saved: int = 0  # by lossless deltas, in both directions
@@ -120,11 +122,13 @@ class Member:
     def fetch(self, now: float, done: int, total: int) -> None:
         """Record that it has downloaded `done` of `total` bytes of the task."""
         self.done_bytes, self.total_bytes, self.fetched_at = done, total, now
+        self.progress_at = now
         self.state = "Downloading" if done < total else "Training"
 
     def upload(self, now: float, done: int, total: int) -> None:
         """Record that `done` of `total` bytes of its result have arrived."""
         self.sending_at = self.sending_at or now
+        self.progress_at = now
         self.done_bytes, self.total_bytes, self.state = done, total, "Uploading"
 
     def count(self, number: int) -> None:

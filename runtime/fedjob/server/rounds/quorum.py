@@ -6,6 +6,7 @@ Time is running time since the task was sent. It comes from the journal, never f
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
@@ -13,6 +14,8 @@ from ...api.result import Absence
 from ...base.text.absences import grouped
 from ...base.text.formatting import names_text
 from ...workflows.peers import Close
+
+_GRACE_SECONDS = 5.0  # for the other sites after one has failed at once, so that one message has every site's fault
 
 
 @dataclass(frozen=True)
@@ -22,6 +25,8 @@ class Rule:
     quorum: fewest results; 0: any number, without required sites. required: sites whose results are needed,
     if they have the task. deadline_seconds: after this, stragglers are left out. wait_seconds: how much
     longer to wait if there are too few results then; above 0, the round also waits for lost sites.
+    awaits_all: the wait applies to every site, also once there are enough results.
+    needs_all: the round fails without the result of any site, unless `allows_skips` and its script has skipped.
     """
 
     quorum: int
@@ -29,6 +34,14 @@ class Rule:
     close: Close = "Deadline"
     required: frozenset[str] = frozenset()
     wait_seconds: float = 0.0
+    awaits_all: bool = False
+    needs_all: bool = False
+    allows_skips: bool = True
+
+    @property
+    def longest_seconds(self) -> float:
+        """The time that each site has for certain."""
+        return self.deadline_seconds + (self.wait_seconds if self.awaits_all else 0.0)
 
 
 @dataclass(frozen=True)
@@ -38,6 +51,7 @@ class Votes:
     sites: those that have the task. answered: those whose results count. out: those that will return none,
     and why.
     lost: those that are lost and may return, and why. silent: returns why a connected site has no result yet.
+    crashed: those whose script has failed on this task. quiet_seconds: since a connected site last made progress.
     """
 
     sites: frozenset[str]
@@ -45,6 +59,13 @@ class Votes:
     out: Mapping[str, Absence] = field(default_factory=dict)
     lost: Mapping[str, Absence] = field(default_factory=dict)
     silent: Callable[[str], str] = lambda _: "no result"
+    crashed: frozenset[str] = frozenset()
+    quiet_seconds: float = math.inf
+
+    @property
+    def skipped(self) -> frozenset[str]:
+        """Sites whose scripts have chosen to sit out."""
+        return frozenset(site for site, why in self.out.items() if why.is_skip)
 
     @property
     def absent(self) -> Mapping[str, Absence]:
@@ -73,20 +94,44 @@ class NotMet:
 
 def decide(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | Closed | NotMet:
     """Decide whether a round waits, closes or fails, `elapsed_seconds` after its task was sent."""
+    # 1. Close once the needed results are there, and no other is worth a wait.
     required = rule.required & asked.sites if rule.quorum else frozenset()
-    enough = len(asked.answered) >= rule.quorum and required <= asked.answered
+    needed = required | _find_needed_by_default(rule, asked)
+    has_enough = len(asked.answered) >= rule.quorum and needed <= asked.answered
     pending = asked.sites - asked.answered - set(asked.absent)
-    if enough and (rule.close == "Quorum" or not pending):
+    waits = rule.wait_seconds > 0
+    # A script that crashes on a task which needs no result would otherwise hold up the job for the whole wait.
+    returning = set(asked.lost) - asked.crashed if waits and rule.awaits_all else set()
+    if has_enough and (rule.close == "Quorum" or not (pending or returning)):
         return Closed()
-    hoped = asked.answered | (asked.sites - set(asked.out if rule.wait_seconds > 0 else asked.absent))
-    if len(hoped) < rule.quorum or not required <= hoped:
+
+    # 2. Fail as soon as they cannot arrive.
+    hoped = asked.answered | (asked.sites - set(asked.out if waits else asked.absent))
+    is_hopeless = len(hoped) < rule.quorum or not required <= hoped
+    is_incomplete = not needed <= hoped
+    grace_seconds = min(_GRACE_SECONDS, rule.deadline_seconds)
+    if is_incomplete and not is_hopeless and pending and elapsed_seconds < grace_seconds:
+        return Wait(grace_seconds)
+    if is_hopeless or is_incomplete:
         return NotMet(_missing(rule, asked, required, working=pending if asked.absent else frozenset()))
+
+    # 3. Wait until the deadline, and then leave out the stragglers if the rule allows it.
     if elapsed_seconds < rule.deadline_seconds:
         return Wait(rule.deadline_seconds)
-    if enough:
+    if has_enough and not rule.awaits_all:
         return Closed()
-    last = rule.deadline_seconds + rule.wait_seconds
-    return Wait(last) if elapsed_seconds < last else NotMet(_missing(rule, asked, required))
+
+    # 4. Wait further. A site's progress begins this wait again.
+    last = max(rule.deadline_seconds, elapsed_seconds - asked.quiet_seconds) + rule.wait_seconds
+    if elapsed_seconds < last:
+        return Wait(last)
+    return Closed() if has_enough else NotMet(_missing(rule, asked, required))
+
+
+def _find_needed_by_default(rule: Rule, asked: Votes) -> frozenset[str]:
+    if not rule.needs_all:
+        return frozenset()
+    return asked.sites - asked.skipped if rule.allows_skips else asked.sites
 
 
 def _missing(rule: Rule, asked: Votes, required: frozenset[str], working: frozenset[str] = frozenset()) -> str:
@@ -95,7 +140,8 @@ def _missing(rule: Rule, asked: Votes, required: frozenset[str], working: frozen
     reasons = grouped((s, asked.absent.get(s) or asked.silent(s)) for s in causes)
     if working:
         reasons += f"; {names_text(sorted(working))}: still working"
-    need = f"{rule.quorum} of {len(asked.sites)} results needed"
+    count = max(rule.quorum, len(_find_needed_by_default(rule, asked)))
+    need = f"{count} of {len(asked.sites)} results needed"
     if required - asked.answered:
         need += f", {', '.join(sorted(required - asked.answered))} required"
     return f"{need}, got {len(asked.answered)} ({reasons})"

@@ -62,7 +62,7 @@ class ServerTasks:
 
     def send_optional(self, task: Message, site: str) -> TaskKey:
         """Send one site a task that needs no result to close; return its key."""
-        return self.send(task, frozenset([site]), Rule(0, self._dispatcher.limits.round_seconds))
+        return self.send(task, frozenset([site]), self._dispatcher.limits.choose_rule(0))
 
     def write_parts(self, task: Message, key: TaskKey) -> WrittenParts:
         """Write the tensors of a task to the folder of its round, in the form in which they travel."""

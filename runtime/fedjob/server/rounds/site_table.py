@@ -91,11 +91,11 @@ class SiteTable:
             return all(member.has_hung_up(long_gone) for member in self._members.values())
 
     def check_quorum_reachable(self, quorum: int) -> None:
-        """Raise JobFailed if too many sites have departed for a quorum, unless the job waits for them."""
+        """Raise JobFailed if too many sites have departed for a quorum."""
         members = [self._members[name] for name in self.training]
         departed = {member.name: member.left for member in members if member.left and member.has_dropped_out}
         why = unreachable(len(members), quorum, self.required, departed)
-        if why is not None and not self._limits.wait_seconds:
+        if why is not None:
             raise JobFailed(*why)
 
     # --------------------------------------------------------------------------------------------------------- traffic
@@ -161,6 +161,11 @@ class SiteTable:
             self._bytes_out += size
 
     # ------------------------------------------------------------------------------------------------------------ time
+
+    def note_progress(self, name: str) -> None:
+        """Record that a site's script is at work."""
+        with self._monitor.locked():
+            self._members[name].progress_at = self._monitor.now()
 
     def time_download(self, name: str, size_bytes: int) -> None:
         """See `Stopwatch.note_download`."""

@@ -125,7 +125,8 @@ def restore(task: TaskState, entries: Iterable[Mapping[str, Any]], intact: Itera
 def absence_facts(why: Absence) -> dict[str, Any]:
     """Return an absence for the journal. An empty cause tells a restarted server not to look for one in the message."""
     cause = {"reason": why.cause.reason, "site": why.cause.site} if why.cause else {}
-    return {"reason": why.reason, "message": why.message, "cause": cause}
+    skip = {"skip": True} if why.is_skip else {}
+    return {"reason": why.reason, "message": why.message, "cause": cause, **skip}
 
 
 def _journalled_absence(entry: Mapping[str, Any]) -> Absence:
@@ -135,4 +136,4 @@ def _journalled_absence(entry: Mapping[str, Any]) -> Absence:
         return Absence(reason, message, earlier_messages.read_cause(reason, message))
     if cause := entry["cause"]:
         return Absence(reason, message, Failure.from_text(message, cause["reason"], cause["site"]))
-    return Absence(reason, message)
+    return Absence(reason, message, is_skip=entry.get("skip", False))

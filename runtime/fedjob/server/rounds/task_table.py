@@ -140,7 +140,7 @@ class TaskTable:
         with self._monitor.locked():
             task = self.state(key)
             assert task.rule is not None
-            return max(task.rule.deadline_seconds - self._machine.running(task, self._monitor.now()), 0.0)
+            return max(task.rule.longest_seconds - self._machine.running(task, self._monitor.now()), 0.0)
 
     # ------------------------------------------------------------------------------------------------------- new tasks
 

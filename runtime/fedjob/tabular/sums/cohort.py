@@ -147,7 +147,7 @@ class Cohort:
             why = f"one of {', '.join(self.sites)} has sent wrong masks or sums"
             raise JobFailed("SumNotOpened", f"{where}: the masks do not cancel: {why}")
         self.leave_out(site, Absence("Malformed", why))
-        is_needed = site in self._peers.required or len(self._peers.clients) - len(self.left_out) < self._quorum
+        is_needed = site in self._peers.needed or len(self._peers.clients) - len(self.left_out) < self._quorum
         if is_needed and self._quorum:
             raise JobFailed("QuorumNotMet", f"{where} cannot do without {site}: {why}")
         raise BeginAgain

@@ -9,7 +9,7 @@ from ...base.text.sanitize import cut, legible
 from . import wire_pb2 as wire
 
 
-def decline(key: wire.Key, why: Failure | str) -> wire.Announce:
+def decline(key: wire.Key, why: Failure | str, *, is_skip: bool = False) -> wire.Announce:
     """Return the answer to a task that a site does not carry out.
 
     The cause only repeats the beginning of the text, so nothing leaves a site in it that the text does not tell.
@@ -17,7 +17,7 @@ def decline(key: wire.Key, why: Failure | str) -> wire.Announce:
     cause = wire.Cause()  # even an empty one tells a server of fedjob 0.5 not to look for a cause in the text
     if isinstance(why, Failure) and _is_valid(why):
         cause = wire.Cause(reason=why.reason, site=why.site)
-    return wire.Announce(key=key, declined=cut(legible(str(why)), SENTENCE.value), cause=cause)
+    return wire.Announce(key=key, declined=cut(legible(str(why)), SENTENCE.value), cause=cause, skipped=is_skip)
 
 
 def stated_cause(announce: wire.Announce) -> Failure | None:
@@ -28,7 +28,7 @@ def stated_cause(announce: wire.Announce) -> Failure | None:
 
 def read_decline(announce: wire.Announce) -> Absence:
     """Return why a site declines a task."""
-    return Absence("Declined", announce.declined, stated_cause(announce))
+    return Absence("Declined", announce.declined, stated_cause(announce), is_skip=announce.skipped)
 
 
 def _is_valid(failure: Failure) -> bool:

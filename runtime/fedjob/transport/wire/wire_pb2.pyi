@@ -429,7 +429,7 @@ class Grant(_message.Message):
     def __init__(self, window: _Optional[int] = ..., connections: _Optional[int] = ..., streams_ranges: _Optional[bool] = ...) -> None: ...
 
 class Announce(_message.Message):
-    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause", "receipt_may_wait")
+    __slots__ = ("key", "attempt", "upload", "parts", "header", "declined", "rule", "cause", "skipped", "receipt_may_wait")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     UPLOAD_FIELD_NUMBER: _ClassVar[int]
@@ -438,6 +438,7 @@ class Announce(_message.Message):
     DECLINED_FIELD_NUMBER: _ClassVar[int]
     RULE_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
     key: Key
     attempt: int
@@ -447,8 +448,9 @@ class Announce(_message.Message):
     declined: str
     rule: Rule
     cause: Cause
+    skipped: bool
     receipt_may_wait: bool
-    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ..., cause: _Optional[_Union[Cause, _Mapping]] = ..., receipt_may_wait: _Optional[bool] = ...) -> None: ...
+    def __init__(self, key: _Optional[_Union[Key, _Mapping]] = ..., attempt: _Optional[int] = ..., upload: _Optional[str] = ..., parts: _Optional[_Iterable[_Union[Part, _Mapping]]] = ..., header: _Optional[str] = ..., declined: _Optional[str] = ..., rule: _Optional[_Union[Rule, _Mapping]] = ..., cause: _Optional[_Union[Cause, _Mapping]] = ..., skipped: _Optional[bool] = ..., receipt_may_wait: _Optional[bool] = ...) -> None: ...
 
 class Cause(_message.Message):
     __slots__ = ("reason", "site")

@@ -68,11 +68,11 @@ def read_refusals(meta: Mapping[str, Any]) -> dict[str, Failure]:
 def check_quorum(
     peers: ServerPeers, t: int, counted: Collection[str], refused: Mapping[str, Absence], quorum: int
 ) -> None:
-    """Raise JobFailed if too few updates are left in round t, or that of a required site is refused."""
-    if len(counted) < quorum or peers.required & refused.keys():
+    """Raise JobFailed if too few updates are left in round t, or that of a needed site is refused."""
+    if len(counted) < quorum or peers.needed & refused.keys():
         why = grouped((site, refused[site]) for site in sorted(refused))
-        needed = f"{quorum} valid updates needed, with those of required sites"
-        raise JobFailed("QuorumNotMet", f"round {t + 1}: {needed}, got {len(counted)} ({why})")
+        needed = max(quorum, len(counted) + len(peers.needed & refused.keys()))
+        raise JobFailed("QuorumNotMet", f"round {t + 1}: {needed} valid updates needed, got {len(counted)} ({why})")
 
 
 def applied(

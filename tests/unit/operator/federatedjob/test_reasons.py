@@ -164,7 +164,8 @@ def test_an_oom_killed_server_is_reported_until_it_restarts(world: Any) -> None:
 
 
 def test_a_server_with_an_overdue_round_is_reported(world: Any) -> None:
-    key = world.submit(workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
+    workflow = {"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100}
+    key = world.submit(workflow=workflow, failurePolicy={"onQuorumLost": "Fail"})
     world.up(key)
     world.now += timedelta(seconds=399)
     world.settle()

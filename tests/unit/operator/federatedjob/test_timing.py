@@ -146,9 +146,7 @@ def test_a_report_of_an_older_attempt_does_not_count(world: Any) -> None:
     assert world.condition(key, "Progressing") == ("False", "NotReported")
 
 
-@pytest.mark.parametrize(
-    ("policy", "patience"), [({}, 100), ({"onQuorumLost": "Wait", "quorumTimeoutSeconds": 50}, 150)]
-)
+@pytest.mark.parametrize(("policy", "patience"), [({"onQuorumLost": "Fail"}, 100), ({"quorumTimeoutSeconds": 50}, 150)])
 def test_a_round_is_overdue_after_its_timeout_and_five_minutes(
     world: Any, policy: dict[str, Any], patience: int
 ) -> None:
@@ -212,12 +210,12 @@ def test_a_job_between_rounds_is_suspended_at_once(world: Any) -> None:
     assert world.jobs(SERVER) == []
 
 
-def test_a_suspension_also_waits_for_the_quorum_timeout(world: Any) -> None:
+def test_a_suspension_does_not_wait_for_the_quorum_timeout(world: Any) -> None:
     policy = {"onQuorumLost": "Wait", "quorumTimeoutSeconds": 50}
     key = up(world, workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100}, failurePolicy=policy)
     world.edit(key, suspend=True)
     world.settle()
-    assert ahead(world, key) == 210.0
+    assert ahead(world, key) == 160.0
 
 
 def test_no_certificate_is_issued_after_the_pods_are_deleted(world: Any) -> None:
@@ -233,17 +231,15 @@ def test_no_certificate_is_issued_after_the_pods_are_deleted(world: Any) -> None
 # ---------------------------------------------------------------------------------------------- no hope, and quorum
 
 
-@pytest.mark.parametrize(
-    ("policy", "verdict"), [("Fail", ("True", "QuorumUnreachable")), ("Wait", ("False", "NotFinished"))]
-)
-def test_an_unreachable_quorum_fails_the_job_unless_it_waits(world: Any, policy: str, verdict: tuple[str, str]) -> None:
+@pytest.mark.parametrize("policy", ["Fail", "Wait"])
+def test_an_unreachable_quorum_fails_the_job(world: Any, policy: str) -> None:
     both = {"type": "FedAvg", "rounds": 3, "quorum": 2}
     key = up(world, workflow=both, failurePolicy={"siteRestarts": 0, "onQuorumLost": policy})
     world.end_pod(world.script("b"), 1, "ValueError")
     wait(world, 1)
     assert world.condition(key, "Failed") == ("False", "NotFinished"), "the server is asked first"
     wait(world, 20)
-    assert world.condition(key, "Failed") == verdict
+    assert world.condition(key, "Failed") == ("True", "QuorumUnreachable")
 
 
 def test_a_failure_rule_ends_a_job_that_waits_for_its_quorum(world: Any) -> None:
@@ -518,7 +514,7 @@ def test_a_server_job_is_not_deleted_twice(world: Any) -> None:
 
 def test_an_overdue_round_causes_no_hot_loop(world: Any) -> None:
     key = up(world, workflow={"type": "FedAvg", "rounds": 3, "roundTimeoutSeconds": 100})
-    wait(world, 400)
+    wait(world, 86_800)
     assert world.condition(key, "Progressing") == ("False", "RoundOverdue")
     assert ahead(world, key) > 1000.0
 

@@ -66,7 +66,7 @@ def _seconds_to_finish_round(context: Context, memory: PersistedState) -> float:
     if not server_jobs.find_active(context):
         return 0.0
     elapsed = (context.now - memory.suspended_since).total_seconds()
-    seconds_left = context.round_seconds + _ROUND_END_SLACK_SECONDS - elapsed
+    seconds_left = context.spec.workflow.round_timeout_seconds + _ROUND_END_SLACK_SECONDS - elapsed
     if delivery.has_begun(context.progress, memory.attempt):
         return seconds_left + context.spec.delivery_seconds
     # Only a ready server learns of the suspension.

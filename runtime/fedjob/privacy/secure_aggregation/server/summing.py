@@ -207,15 +207,17 @@ class _Sum:
         return lost
 
     def _check_quorum(self) -> None:
-        """Raise JobFailed if too few updates are left for another roster, or a required site is dropped."""
-        if len(self._updates) < self._quorum or self._peers.required & self._dropped.keys():
+        """Raise JobFailed if too few updates are left for another roster, or a needed site is dropped."""
+        lacking = self._peers.needed & self._dropped.keys()
+        if len(self._updates) < self._quorum or lacking:
             reasons = grouped((site, self._dropped[site]) for site in sorted(self._dropped))
-            what = f"{self._quorum} masked updates needed, with those of required sites; got {len(self._updates)}"
+            count = max(self._quorum, len(self._updates) + len(lacking))
+            what = f"{count} masked updates needed, got {len(self._updates)}"
             raise JobFailed("QuorumNotMet", f"{round_text(self._task.round)}: {what} ({reasons})")
 
     def _train(self, sites: Sequence[str]) -> None:
         """Ask for further updates. They have new IDs, which change every mask."""
-        needed = max(self._quorum - len(self._updates), len(self._peers.required.intersection(sites)))
+        needed = max(self._quorum - len(self._updates), len(self._peers.needed.intersection(sites)))
         trained = self._ask(sites, self._task, needed, self._close if needed else "Deadline")
         self._updates = dict(sorted((self._updates | trained).items()))
         self._dropped = {site: why for site, why in self._dropped.items() if site not in trained}

@@ -1,0 +1,123 @@
+"""The default quorum: an outage costs time and never changes the result, and a site without a usable result fails the job."""
+
+import math
+
+import numpy as np
+import pytest
+
+import fedjob
+from fedjob import FLModel, JobFailed, testing
+from fedjob.api import FailurePolicy, Privacy
+from fedjob.testing import Crash, Decline, Faults
+from harness import regression
+from harness.quadratics import START, at_least, sites, workflow
+
+# Shorter than the defaults, because even a simulated day takes seconds.
+BRIEF = {"failure_policy": FailurePolicy(site_lost_seconds=5, quorum_timeout_seconds=200)}
+MASKS = {"privacy": Privacy(secure_aggregation="Masks")}
+JOBS = {
+    **{name: (workflow(name, 2, evaluate=True), {}) for name in ("FedAvg", "SCAFFOLD", "Cyclic", "Alone")},
+    **{name: (workflow(name, 2), {}) for name in ("Swarm", "PeerCyclic", "Gossip")},
+    "sample": (workflow("FedAvg", 3, sampled=3), {}),
+    "masks": (workflow("FedAvg", 2), MASKS),
+}
+every_job = pytest.mark.parametrize(("chosen", "settings"), JOBS.values(), ids=JOBS)
+
+
+def hasty(chosen):
+    return chosen.model_copy(update={"round_timeout_seconds": 10})
+
+
+def outcome(result):
+    return result.file, [(record.contributors, record.missing) for record in result.history]
+
+
+@every_job
+def test_law_an_outage_at_any_step_changes_nothing(chosen, settings, crash_points):
+    calm = testing.run(chosen, START, sites(4), **settings)
+    for step in crash_points(range(calm.calls)):
+        faults = Faults(crashes={step: Crash("s1", away_seconds=60)})
+        result = testing.run(hasty(chosen), START, sites(4), faults=faults, **settings, **BRIEF)
+        assert outcome(result) == outcome(calm), step
+
+
+@every_job
+def test_law_a_site_that_is_slower_than_the_round_timeout_changes_nothing(chosen, settings):
+    slow = testing.run(hasty(chosen), START, sites(4), faults=Faults(slow={"s1": 60.0}), **settings)
+    assert outcome(slow) == outcome(testing.run(chosen, START, sites(4), **settings))
+
+
+@every_job
+def test_a_diverged_site_fails_the_job(chosen, settings):
+    def diverges(got):
+        trained = sites()["s1"](got)
+        trained.params["w"] *= np.nan
+        return trained
+
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: .*s1.*NaN"):
+        testing.run(chosen, START, {**sites(4), "s1": diverges}, **settings)
+
+
+def skipping(*rounds):
+    train = sites()["s1"]
+
+    def script(got):
+        if got.current_round in rounds:
+            raise Decline("no new data")
+        return train(got)
+
+    return {**sites(), "s1": script}
+
+
+@pytest.mark.parametrize("name", ["FedAvg", "Cyclic", "Alone", "Swarm", "PeerCyclic", "Gossip"])
+def test_a_script_may_skip_a_round_but_not_all(name):
+    result = testing.run(workflow(name, 2), START, skipping(1))
+    assert [[each.site for each in record.missing] for record in result.history] == [[], ["s1"]]
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: s1 contributed to no round; .* set spec.workflow.quorum$"):
+        testing.run(workflow(name, 2), START, skipping(0, 1))
+
+
+def test_a_restarted_server_remembers_a_skip():
+    calm = testing.run(workflow("FedAvg", 2), START, skipping(1))
+    for step in range(calm.calls):
+        faults = Faults(kill_before=frozenset({step}))
+        assert testing.run(workflow("FedAvg", 2), START, skipping(1), faults=faults).file == calm.file
+
+
+def test_an_update_that_may_not_leave_its_site_is_no_skip():
+    def bypasses(got):
+        more = {"optimizer_params": got.params} if got.current_round == 0 else {}
+        return FLModel(params={"w": got.params["w"] + 1}, meta={"num_examples": 1}, **more)
+
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: round 1: 4 of 4 results needed, got 3 \(s1: Declined"):
+        testing.run(workflow("FedAvg", 2), START, {**sites(4), "s1": bypasses}, **MASKS)
+
+
+def test_a_site_that_stays_away_fails_the_job_unless_it_sets_a_quorum():
+    faults = Faults(crashes={8: Crash("s1", math.inf)})
+    with pytest.raises(JobFailed, match=r"3 of 3 results needed, got 2 \(s1: not connected"):
+        testing.run(hasty(workflow("FedAvg", 3)), START, sites(), faults=faults, **BRIEF)
+    assert testing.run(at_least(2, workflow("FedAvg", 3)), START, sites(), faults=faults).rounds == 3
+
+
+def test_the_initial_model_is_that_of_the_first_site_also_after_its_outage():
+    def offering(value):
+        def script():
+            fedjob.init({"w": np.full(1, value)})
+            while got := fedjob.receive():
+                fedjob.send(FLModel(params={"w": got.params["w"] + 1}))
+
+        return testing.Script(script)
+
+    scripts = {"a": offering(10.0), "b": offering(20.0), "c": offering(30.0)}
+    result = testing.run(
+        hasty(workflow("FedAvg", 1)), None, scripts, faults=Faults(crashes={0: Crash("a", 60)}), **BRIEF
+    )
+    assert result.params["w"] == [11]
+
+
+def test_a_regression_fails_without_a_site_and_names_the_fault_of_each():
+    tables = regression.hospitals("Linear")
+    tables |= {"a": tables["a"].drop(columns="year"), "b": tables["b"].drop(columns="age")}
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: .*a: .*no column 'year'.*b: .*no column 'age'"):
+        regression.run(tables, regression.describe_model("Linear"))
