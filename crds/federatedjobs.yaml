@@ -2000,6 +2000,7 @@ spec:
                       - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
+                      - ParticipantsChanged
                       - WeightingChanged
                       - ProbesSkipped
                       - NotPrivate

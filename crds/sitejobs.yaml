@@ -1232,6 +1232,7 @@ spec:
                       - SplitChanged
                       - SitesDiffer
                       - CoarseUpdates
+                      - ParticipantsChanged
                       - WeightingChanged
                       - ProbesSkipped
                       - NotPrivate

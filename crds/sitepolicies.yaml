@@ -219,6 +219,7 @@ spec:
                           type: string
                           enum:
                           - CoarseUpdates
+                          - ParticipantsChanged
                           - WeightingChanged
                           - ProbesSkipped
                           - NotPrivate
@@ -402,6 +403,7 @@ spec:
                           type: string
                           enum:
                           - CoarseUpdates
+                          - ParticipantsChanged
                           - WeightingChanged
                           - ProbesSkipped
                           - NotPrivate

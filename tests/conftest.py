@@ -89,3 +89,13 @@ def _majority_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
 
     policy = FailurePolicy(default_quorum="Majority", on_quorum_lost="Fail")
     monkeypatch.setitem(testing.run.__kwdefaults__, "failure_policy", policy)
+
+
+@pytest.fixture
+def _changing_participants(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `testing.run` open secure sums of different sites."""
+    from fedjob import testing
+    from fedjob.api import Acceptance
+
+    defaults = testing.run.__kwdefaults__
+    monkeypatch.setitem(defaults, "accept", (*defaults["accept"], Acceptance(reason="ParticipantsChanged")))

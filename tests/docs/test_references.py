@@ -37,11 +37,7 @@ def test_every_public_name_is_in_the_section_of_its_module():
 @pytest.mark.integration
 def test_the_list_of_warnings_is_that_of_the_source():
     listed = {reason for section in job_warnings.SECTIONS.values() for reason in section}
-    indirect = {
-        "ParticipantsChanged",
-        "ScriptWarning",
-        "ScriptCutOff",
-    }
+    indirect = {"ScriptWarning", "ScriptCutOff"}
     assert listed == job_warnings.find_reasons() | indirect
 
 

@@ -385,11 +385,6 @@ def validate(job: OptionalJobFile = None) -> None:
         _check_code(parsed, job)
     _note_missing_trackers(parsed)
     _note_unused(parsed)
-    if parsed.spec.privacy.masks:
-        from ..privacy.secure_aggregation.server import participant_sets
-
-        if risk := participant_sets.subtraction_warning(parsed.spec, participant_sets.ParticipantSets()):
-            say_error(f"warning: {participant_sets.REASON}: {risk}")
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")
     say(f"{job}: {parsed.metadata.name}: {sites}, {rounds}, {verdict}")
 

@@ -15,6 +15,7 @@ from pydantic import BaseModel
 from pydantic.alias_generators import to_camel
 
 from ..api import FederatedJob, JobSpec
+from ..api.defects import Defect, is_accepted
 from ..api.v1alpha1.fields import Broken
 from ..api.v1alpha1.traits import Sends
 from ..api.v1alpha1.workflow import Options
@@ -111,6 +112,17 @@ def broken_rules(spec: JobSpec, version: str) -> Iterator[Broken]:
         yield from broken_goal_rules(stop, ("workflow", "stopWhen"))
     if (best := spec.model.best) and (is_new or "goal" not in best.model_fields_set):
         yield from broken_goal_rules(best, ("model", "best"))
+    if is_new and _samples_reveal_sites(spec):
+        why = "secure sums of different samples can reveal a site's update"
+        remedies = "0, unless the job has privacy.differential or `accept: [{reason: ParticipantsChanged}]`"
+        yield Broken(("workflow", "clientsPerRound"), spec.workflow.clients_per_round, f"{remedies}: {why}")
+
+
+def _samples_reveal_sites(spec: JobSpec) -> bool:
+    workflow = spec.workflow
+    samples_differ = 0 < workflow.clients_per_round < len(spec.training_sites) and workflow.rounds > 1
+    has_only_masks = spec.privacy.masks and spec.privacy.differential is None
+    return samples_differ and has_only_masks and not is_accepted(spec.accept, Defect("ParticipantsChanged", ""))
 
 
 def oldest_client(version: str) -> tuple[int, int] | None:

@@ -5,7 +5,6 @@ The loop calls these steps for every job, and each does nothing for a job withou
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -13,10 +12,9 @@ from pathlib import Path
 from ..api.config import ServerConfig
 from ..privacy import attempt_settings
 from ..privacy.differential_privacy.server import spent_epsilon
-from ..privacy.secure_aggregation.server import participant_sets
 from ..privacy.secure_aggregation.server.summing import Settings, secured
 from ..privacy.secure_aggregation.settings import masking_of
-from ..telemetry.records import HISTORY_FILE, read_history
+from ..telemetry.records import HISTORY_FILE, RoundRecord, read_history
 from ..tensors.tree import Tree
 from ..workflows.algorithm import AnyAlgorithm
 from .rounds.coordinator import Coordinator
@@ -38,13 +36,13 @@ def protect_algorithm(algorithm: AnyAlgorithm, config: ServerConfig) -> AnyAlgor
         wire_dtype=spec.model.exchange.dtype,
         noised=spec.privacy.differential is not None,
         opened_round=opened_round.read(config.state),
-        read_first_shares=cache(partial(_read_first_shares, config.run / HISTORY_FILE)),
+        read_first_round=cache(partial(_read_first_round, config.run / HISTORY_FILE)),
     )
     return secured(algorithm, settings)
 
 
-def _read_first_shares(history: Path) -> Mapping[str, float]:
-    return next((record.details.weights for record in read_history(history)), {})
+def _read_first_round(history: Path) -> RoundRecord | None:
+    return next(iter(read_history(history)), None)
 
 
 class Protections:
@@ -75,9 +73,8 @@ class Protections:
         progress.privacy_changes = tuple(attempt_settings.changed_fields(progress.earlier_privacy, self._spec))
 
     def resume_from(self, number: int) -> None:
-        """Warn of what earlier rounds may reveal, and record the next round before any site trains in it."""
+        """Record the next round before any site trains in it."""
         self._resumed_round = number
-        self.check_participants()
         if spent := self._progress.spent:
             self._coordinator.retry_while_disk_full(partial(spent.go_on_from, number, self._config.state))
 
@@ -85,8 +82,3 @@ class Protections:
         """Warn of noise that costs more than the job's author may expect."""
         for reason, message in spent_epsilon.warnings_of(self._spec, initial_model):
             self._coordinator.warn(reason, message)
-
-    def check_participants(self) -> None:
-        """Warn if the secure sums of different rounds can reveal a single site."""
-        if message := participant_sets.subtraction_warning(self._spec, self._progress.participant_sets):
-            self._coordinator.warn(participant_sets.REASON, message)

@@ -53,8 +53,6 @@ def append_history(run: JobRun, state: State, kind: RoundKind, start: RoundStart
     metric_checks.check_round(run, record)
     _warn_if_scored_sites_changed(run, record)
     run.emit(RoundCompleted(record))
-    if record.kind == "Train":
-        run.protections.check_participants()
     log.info(
         "%s complete: %d results, %d missing, %.2f s",
         round_text(record.round, record.kind),

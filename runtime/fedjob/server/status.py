@@ -15,7 +15,6 @@ from ..base.text.absences import root_cause
 from ..model.task_kinds import EVALUATE, SUBMIT
 from ..privacy import attempt_settings
 from ..privacy.differential_privacy.server.spent_epsilon import SpentEpsilon
-from ..privacy.secure_aggregation.server.participant_sets import ParticipantSets
 from ..telemetry import coverage, participation
 from ..telemetry.contribution import Contributions
 from ..telemetry.events import (
@@ -83,7 +82,6 @@ class JobProgress:
     spent: SpentEpsilon | None = None
     earlier_privacy: attempt_settings.Settings = field(default_factory=dict)  # of earlier attempts
     privacy_changes: tuple[str, ...] = ()  # see `Status`
-    participant_sets: ParticipantSets = field(default_factory=ParticipantSets)
     script_logs: dict[str, str] = field(default_factory=dict)  # by site; see `SiteStatus`
 
     def apply(self, event: Event) -> None:
@@ -128,7 +126,6 @@ class JobProgress:
         self.unscored = record.missing if record.kind == "Evaluate" else ()
         self.missing_cells = sum(not cell.metrics for cell in record.details.matrix)
         if record.kind == "Train":
-            self.participant_sets.add(record.round, record.contributors)
             self.round_seconds.append(record.seconds)
             self.rankings = [ranking.after(record) for ranking in self.rankings]
             self.contributors = len(record.contributors)

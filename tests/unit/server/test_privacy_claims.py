@@ -1,4 +1,4 @@
-"""What a job says of its protection holds for every round, and it warns when its sums can reveal a site."""
+"""What a job says of its protection holds for every round, and it opens no sum that can reveal a site."""
 
 import json
 from collections import Counter
@@ -15,7 +15,6 @@ from fedjob.local.simulation.site import Site
 from fedjob.results.trackers.description import describe
 from fedjob.results.trackers.points import JOB
 from fedjob.server import round_loop, runner
-from fedjob.server.protections import Protections
 from fedjob.server.state import attempts
 from fedjob.server.status import status
 from fedjob.telemetry import privacy
@@ -128,30 +127,51 @@ def test_an_earlier_release_has_recorded_only_its_last_attempt(attempt, tmp_path
     assert (last.privacy is not None, not last.privacy_changes) == (is_claimed, is_claimed)
 
 
-def test_a_site_that_joins_a_masked_job_is_named_once(attempt):
+def test_a_site_that_joins_a_masked_job_is_a_defect(attempt):
     attempt(1, MASKS, "abc")
-    attempt(2, MASKS, "abcd")
-    (message,) = warned(attempt(3, MASKS, "abc"), "ParticipantsChanged")
-    assert message.startswith("round 2 has different sites than earlier rounds (with d)")
+    with pytest.raises(JobFailed, match=r"^ParticipantsChanged: round 2 has other sites than round 1 \(with d\)"):
+        attempt(2, MASKS, "abcd")
+
+
+def run_without_d(workflow, settings, rounds=(), **options):
+    def sits_out(model):
+        if model.current_round in rounds:
+            raise testing.Decline("no new data")
+        return train(model)
+
+    return testing.run(workflow, MODEL, {**dict.fromkeys("abc", train), "d": sits_out}, privacy=settings, **options)
+
+
+@pytest.mark.parametrize("quorum", [None, 3])
+@pytest.mark.parametrize(("skipped", "difference"), [(0, "with d"), (1, "without d")])
+def test_a_sum_of_other_sites_is_opened_only_if_the_job_accepts_that(quorum, skipped, difference, monkeypatch):
+    observer = Observer().watch(monkeypatch)
+    workflow = FedAvg(rounds=2, quorum=quorum)
+    with pytest.raises(JobFailed, match=rf"^ParticipantsChanged: round 2 has other sites than round 1 \({difference}"):
+        run_without_d(workflow, MASKS, [skipped])
+    assert list(observer.opened) == [0]
+    assert not run_without_d(workflow, MASKS, [skipped], accept=[Acceptance(reason="ParticipantsChanged")]).warnings
+
+
+def test_masks_with_sampling_are_rejected_before_the_first_round():
+    workflow = FedAvg(rounds=3, clients_per_round=3)
+    with pytest.raises(ValueError, match=r"clientsPerRound: expected 0, unless .*ParticipantsChanged"):
+        run_without_d(workflow, MASKS)
+    assert run_without_d(workflow, MASKS, accept=[Acceptance(reason="ParticipantsChanged")]).rounds == 3
 
 
 @pytest.mark.parametrize(
-    ("workflow", "settings", "silent", "cause"),
+    ("workflow", "settings", "skipped"),
     [
-        (FedAvg(rounds=3, clients_per_round=3), MASKS, (), "clientsPerRound samples different sites"),
-        (FedAvg(rounds=2), MASKS, (1,), "round 2 has different sites than earlier rounds (without d)"),
-        (FedAvg(rounds=2), MASKS, (0, 1), ""),
-        (FedAvg(rounds=2, clients_per_round=4), MASKS, (), ""),
-        (FedAvg(rounds=1, clients_per_round=3), MASKS, (), ""),
-        (FedAvg(rounds=2), PLAIN, (1,), ""),
-        (FedAvg(rounds=2), noise(secureAggregation="Masks"), (1,), ""),
+        (FedAvg(rounds=2, quorum=3), MASKS, (0, 1)),
+        (FedAvg(rounds=2, clients_per_round=4), MASKS, ()),
+        (FedAvg(rounds=1, clients_per_round=3), MASKS, ()),
+        (FedAvg(rounds=2), PLAIN, (1,)),
+        (FedAvg(rounds=2), noise(secureAggregation="Masks"), (1,)),
     ],
 )
-def test_sums_over_different_sites_give_a_warning_without_noise(workflow, settings, silent, cause):
-    result = testing.run(
-        workflow, MODEL, dict.fromkeys("abcd", train), privacy=settings, faults=Faults(silent={"d": frozenset(silent)})
-    )
-    assert [cause in message for message in warned(result, "ParticipantsChanged")] == ([True] if cause else [])
+def test_the_same_sites_or_noise_need_no_acceptance(workflow, settings, skipped):
+    assert run_without_d(workflow, settings, skipped).rounds == workflow.rounds
 
 
 def test_a_corrected_metric_passes_although_the_opened_round_has_its_former_name(attempt):
@@ -183,21 +203,6 @@ def test_a_sum_with_other_weights_is_opened_only_if_the_job_accepts_that(monkeyp
 
 def test_sites_that_grow_alike_keep_their_weighting():
     assert not run_with_growing_sites("abcd").warnings
-
-
-def test_a_server_that_dies_before_it_has_warned_warns_after_its_restart(monkeypatch):
-    check, kills = Protections.check_participants, []
-
-    def killed_once(protections):
-        if protections._progress.participant_sets.change and not kills:
-            kills.append(protections)
-            raise testing.Killed
-        check(protections)
-
-    monkeypatch.setattr(Protections, "check_participants", killed_once)
-    faults = Faults(silent={"d": frozenset({1})})
-    result = testing.run(FedAvg(rounds=2), MODEL, dict.fromkeys("abcd", train), privacy=MASKS, faults=faults)
-    assert (len(kills), len(warned(result, "ParticipantsChanged"))) == (1, 1)
 
 
 @pytest.mark.parametrize(("reported_attempt", "claim"), [(2, {"colludingSites": 1}), (1, {})])

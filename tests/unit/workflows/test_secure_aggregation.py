@@ -100,6 +100,7 @@ def test_the_model_is_the_plain_mean_and_no_update_leaves_a_site(observer):
         (FedProx(rounds=1, options={"mu": 0.0}), Exchange(params="Diff")),
     ],
 )
+@pytest.mark.usefixtures("_changing_participants")
 def test_masks_change_no_result_of_other_settings(workflow, exchange):
     model = {
         "w": np.zeros((300, 1001), np.float32),
@@ -279,6 +280,7 @@ def test_a_kill_of_the_server_at_any_step_changes_nothing(observer, most):
     [Crash("b"), Crash("b", keeps_files=False), Crash("b", away_seconds=math.inf), Crash("b", away_seconds=301)],
     ids=["process", "pod", "dropout", "late"],
 )
+@pytest.mark.usefixtures("_changing_participants")
 def test_a_site_that_ends_at_any_step_opens_one_roster_and_reuses_no_mask(observer, crash, most):
     for step in steps(run(FIVE, "abcd").calls, most):
         observer.forget()

@@ -94,6 +94,11 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "Upgrade fedjob in the training image, or set spec.workflow.options.weighting to Uniform.",
         weakens_protection=True,
     ),
+    "ParticipantsChanged": DefectKind(
+        "Secure sums have different sites, so their difference can reveal one site's update.",
+        "Let the sites of the first round train in every round, or start a new job with spec.privacy.differential.",
+        weakens_protection=True,
+    ),
     "WeightingChanged": DefectKind(
         "Secure sums weight the same sites differently, so their difference can reveal one site's update.",
         "Send the same num_examples in every round, or start a new job with spec.workflow.options.weighting: Uniform.",

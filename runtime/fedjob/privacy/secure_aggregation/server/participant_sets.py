@@ -6,41 +6,35 @@ So et al.: Securing Secure Aggregation: Mitigating Multi-Round Privacy Leakage i
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Set
 
-from ....api import JobSpec
 from ....api.defects import Defect
 from ....base.text.formatting import names_text
-from ....workflows.sampling import sample
+from ....telemetry.records import RoundRecord
 
-REASON = "ParticipantsChanged"
 _SAME_WEIGHT = 1e-9  # relative; only rounding, because converged updates reveal a site at any difference
 _RISK = (
     "so the server and the sites may infer a single site's update by subtracting the secure sums of different rounds"
 )
 
 
-class ParticipantSets:
-    """Finds the first round whose sites differ from those of the first round.
+def find_defect(first: RoundRecord, number: int, shares: Mapping[str, float]) -> Defect | None:
+    """Return the defect of a round whose sum differs from the first round's. shares: each site's part of its weight."""
+    if difference := _describe_difference(set(first.contributors), shares.keys()):
+        return Defect("ParticipantsChanged", f"round {number + 1} has other sites than round 1 ({difference}), {_RISK}")
 
-    change: that round and how it differs, in words; "" while there is none.
-    """
-
-    def __init__(self) -> None:
-        self._first: frozenset[str] | None = None
-        self.change = ""
-
-    def add(self, number: int, sites: Iterable[str]) -> None:
-        """Follow a training round. sites: whose updates its sum has."""
-        present = frozenset(sites)
-        if self._first is None:
-            self._first = present
-        if present != self._first and not self.change:
-            difference = _describe_difference(self._first, present)
-            self.change = f"round {number + 1} has different sites than earlier rounds ({difference})"
+    before = first.details.weights
+    changed = [site for site in before if not math.isclose(before[site], shares[site], rel_tol=_SAME_WEIGHT)]
+    if not changed:
+        return None
+    site = max(changed, key=lambda site: abs(shares[site] - before[site]))
+    now, then = _format_distinctly(shares[site], before[site])
+    return Defect(
+        "WeightingChanged", f"round {number + 1} would give {site} {now} of the weight instead of {then}, {_RISK}"
+    )
 
 
-def _describe_difference(first: frozenset[str], present: frozenset[str]) -> str:
+def _describe_difference(first: Set[str], present: Set[str]) -> str:
     differences = []
     if absent := first - present:
         differences.append(f"without {names_text(sorted(absent))}")
@@ -49,35 +43,7 @@ def _describe_difference(first: frozenset[str], present: frozenset[str]) -> str:
     return "; ".join(differences)
 
 
-def find_changed_weighting(number: int, first: Mapping[str, float], present: Mapping[str, float]) -> list[Defect]:
-    """Return a defect if a round gives the sites of the first round other shares of its sum."""
-    if first.keys() != present.keys():
-        return []
-    changed = [site for site in present if not math.isclose(first[site], present[site], rel_tol=_SAME_WEIGHT)]
-    if not changed:
-        return []
-    site = max(changed, key=lambda site: abs(present[site] - first[site]))
-    cause = f"round {number + 1} would give {site} {present[site]:.2%} of the weight instead of {first[site]:.2%}"
-    return [Defect("WeightingChanged", f"{cause}, {_RISK}")]
-
-
-def subtraction_warning(spec: JobSpec, sets: ParticipantSets) -> str:
-    """Return the warning for a job that relies on masks alone and whose rounds differ in this way; else ""."""
-    if not spec.privacy.masks or spec.privacy.differential is not None:
-        return ""
-    if _samples_differ(spec):  # known before the first round, while the job can still be stopped
-        cause = "spec.workflow.clientsPerRound samples different sites in different rounds"
-        return f"{cause}, {_RISK}; use spec.privacy.differential, or train all sites in every round"
-    if sets.change:
-        remedy = "use spec.privacy.differential, or keep the same sites and set spec.workflow.quorum to their number"
-        return f"{sets.change}, {_RISK}; {remedy}"
-    return ""
-
-
-def _samples_differ(spec: JobSpec) -> bool:
-    workflow, sites = spec.workflow, [site.name for site in spec.training_sites]
-    if not 0 < workflow.clients_per_round < len(sites):
-        return False
-    samples = (sample(sites, workflow.clients_per_round, workflow.seed, number) for number in range(workflow.rounds))
-    first = next(samples)
-    return any(later != first for later in samples)
+def _format_distinctly(one: float, other: float) -> tuple[str, str]:
+    """Return two different shares as percentages, with enough decimals to tell them apart."""
+    decimals = max(2, -math.floor(math.log10(100 * abs(one - other))))
+    return f"{one:.{decimals}%}", f"{other:.{decimals}%}"

@@ -25,7 +25,7 @@ from ....base.text.formatting import round_text
 from ....errors import JobFailed
 from ....model.header import Header
 from ....model.task_kinds import TRAIN
-from ....telemetry.records import Details
+from ....telemetry.records import Details, RoundRecord
 from ....tensors import model_buffers, scratch
 from ....tensors.dtypes import FLOATS
 from ....tensors.precision import first_beyond, wire_form
@@ -56,7 +56,7 @@ from ..tasks import (
     SHARES,
     task_kinds,
 )
-from .participant_sets import find_changed_weighting
+from . import participant_sets
 from .scores import pool_masked_scores
 
 _SHARES_BYTES = 1 << 14
@@ -67,7 +67,7 @@ class Settings:
     """A job's secure aggregation. job: its UID. noised: whether the sites add noise.
 
     opened_round: whose sum an earlier attempt began to open, and whose journal is deleted.
-    read_first_shares: returns each site's share of the first round's sum, once that round is complete.
+    read_first_round: returns the record of the first round, once that round is complete.
     """
 
     job: str
@@ -75,7 +75,7 @@ class Settings:
     wire_dtype: str
     noised: bool
     opened_round: int | None = None
-    read_first_shares: Callable[[], Mapping[str, float]] = dict
+    read_first_round: Callable[[], RoundRecord | None] = lambda: None
 
 
 def secured(algorithm: AnyAlgorithm, settings: Settings) -> AnyAlgorithm:
@@ -146,7 +146,7 @@ class _Sum:
         else:
             roster, uploads = self._uploads()
             self._require_dither(roster, uploads)
-            self._require_same_weighting(roster)
+            self._require_same_sum(roster)
             self._peers.sync()  # from here on, no power cut may lead to another roster
             try:
                 mean = self._mean(roster, self._opened(roster, uploads))
@@ -310,12 +310,14 @@ class _Sum:
         cause = "has a version of fedjob that does not dither 16-bit updates"
         self._peers.require_accepted(*(Defect("CoarseUpdates", f"site {site} {cause}", site) for site in sites))
 
-    def _require_same_weighting(self, roster: Roster) -> None:
+    def _require_same_sum(self, roster: Roster) -> None:
         """Raise JobFailed if this sum and that of the first round could be solved for a site's update."""
         if roster.round == 0 or self._settings.noised:
             return
+        first = self._settings.read_first_round()
         present = {site: roster.share(site) for site in roster.by_site}
-        self._peers.require_accepted(*find_changed_weighting(roster.round, self._settings.read_first_shares(), present))
+        if first and (defect := participant_sets.find_defect(first, roster.round, present)):
+            self._peers.require_accepted(defect)
 
 
 def _bound_shares(members: Sequence[Member], frozen: Mapping[str, Frozen]) -> list[float]:
