@@ -72,6 +72,17 @@ def test_a_site_takes_one_window_unasked_and_nothing_of_another_term() -> None:
         Dialogue("a", 0, 0).take(Packet(size=sealed_size(BATCH_BYTES.value) + 1, data=b"x"))
 
 
+def test_a_site_that_gets_packets_twice_waits_longer_before_it_asks_again() -> None:
+    sender, receiver = Dialogue("b", 0, 1), Dialogue("a", 0, 1)
+    window = sender.say(bytes(WINDOW_PACKETS.value * PACKET_BYTES.value))
+    for packet in [window[0], *window[2:]]:  # a loss is no sign of a slow link
+        receiver.take(packet)
+    assert receiver.patience_seconds == 2
+    for packet in [*sender.take(receiver.want()[0]), *window]:
+        receiver.take(packet)
+    assert receiver.patience_seconds == 16
+
+
 def test_packets_that_nobody_reads_are_dropped() -> None:
     inbox, outbox = Inbox(), asyncio.Queue[Downward | None]()
     service = JobService(SimpleNamespace(job=None), "job", "", lambda _: None)  # type: ignore[arg-type]

@@ -26,8 +26,6 @@ from .keyring import Keyring
 from .peer_downloads import PeerDownloads
 from .site_peers import Line, SitePeers
 
-_SILENCE_SECONDS = 2.0  # after which a packet may have been lost
-
 
 class Crossing:
     """Implements `cut.Others` for a task. over: why nothing crosses any more; "" until then."""
@@ -64,10 +62,10 @@ class Crossing:
                 return []
             if (now := self._line.now()) >= until:
                 self._abort(site, BAD_BATCH, f"no batch within {seconds} s (spec.workflow.options.batchTimeoutSeconds)")
-            if dialogue.paused or now >= heard + _SILENCE_SECONDS:
+            if dialogue.paused or now >= heard + dialogue.patience_seconds:
                 self._post(site, dialogue.want())
                 heard = now
-            if site in self._listen(min(heard + _SILENCE_SECONDS, until) - now):
+            if site in self._listen(min(heard + dialogue.patience_seconds, until) - now):
                 heard = self._line.now()
         with self._because_of(site):
             pair = self._keyring.pair(site)

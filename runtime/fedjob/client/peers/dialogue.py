@@ -5,6 +5,9 @@ Theory of operation
 A sender keeps its last message, and sends the first window of it unasked. The receiver asks for each further window,
 and again after a silence, with a packet that has no data. The reply to a message is its acknowledgement. So a site
 holds one message in each direction, and of a site that it does not wait for, one window.
+
+On a slow link, a silence may be only the time that one packet takes, and each request puts a whole window more on that
+link. A receiver that gets a packet twice therefore waits longer from then on.
 """
 
 from __future__ import annotations
@@ -15,13 +18,19 @@ from ...transport.wire.wire_pb2 import Packet
 from ...trust.security.sealing import sealed_size
 
 _WINDOW_BYTES = WINDOW_PACKETS.value * PACKET_BYTES.value
+_FIRST_PATIENCE_SECONDS = 2.0
+_MOST_PATIENCE_SECONDS = 16.0  # a packet at 0.13 Mbit/s
 
 
 class Dialogue:
-    """One end of the messages of a term. site: the other end. Methods return the packets to send."""
+    """One end of the messages of a term. site: the other end. Methods return the packets to send.
+
+    patience_seconds: the silence after which a packet may have been lost.
+    """
 
     def __init__(self, site: str, round: int, term: int) -> None:  # noqa: A002
         self._site, self._term = site, (round, term)
+        self.patience_seconds = _FIRST_PATIENCE_SECONDS
         self.sent, self._last = 0, b""  # number of messages, and the last of them
         self.received, self._arrived, self._size, self._granted = 0, bytearray(), 0, _WINDOW_BYTES
 
@@ -40,6 +49,8 @@ class Dialogue:
             check_size(packet.size, sealed_size(BATCH_BYTES.value))
             self._size = packet.size
             self._arrived += packet.data
+        elif (packet.number, packet.offset) < (self.received, len(self._arrived)):
+            self.patience_seconds = min(2 * self.patience_seconds, _MOST_PATIENCE_SECONDS)
         return []
 
     def message(self) -> bytearray | None:
