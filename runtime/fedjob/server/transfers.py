@@ -20,7 +20,7 @@ from ..base.text.formatting import plural
 from ..errors import CodecError, IdentityError, TransportError
 from ..model.receipt import Receipt
 from ..telemetry.events import ChunksReceived, ChunksSent, Emit, ResultJudged
-from ..transport.objects.chunks import ACK_EVERY, CHUNK_BYTES, Chunk
+from ..transport.objects.chunks import ACK_EVERY, CHUNK_BYTES, FRUITLESS_ATTEMPTS, NO_WHOLE_CHUNK, Chunk
 from ..transport.objects.tensor_file import TensorFile
 from ..transport.objects.windows import Windows
 from ..transport.wire import wire_pb2 as wire
@@ -34,6 +34,7 @@ from .send_slots import SendSlots
 log = logging.getLogger(__name__)
 _SENDING_CHUNKS = 64  # of all downloads; each is in memory twice, here and in gRPC
 _MOST_CODERS = 4  # threads; each holds a few chunks
+_BATCH_SECONDS = 0.5  # after which chunks are written without waiting for more, as a new call may take the upload over
 
 
 class Files(Protocol):
@@ -108,6 +109,7 @@ class Transfers:
         self._reader = ChunkReader(lambda: sites.root, self._coders)
         self._streams = 0  # of downloads
         self._progress = WeakValueDictionary[tuple[str, str], _Progress]()  # by site and digest
+        self._fruitless: Counter[str] = Counter()  # by site: calls of uploads since its last new chunk
         self._parallel: dict[tuple[str, str], _Arrival] = {}  # by site and ID
 
     @property
@@ -194,21 +196,25 @@ class Transfers:
             raise TransportError("no such upload is open; announce it again")
         batch: list[Chunk] = []
         written = 0
-        async for piece in pieces:
-            batch.append(piece)
-            has_room = sum(each.window_bytes for each in batch) < CHUNK_BYTES
-            if piece.has_next and has_room:
-                continue
-            del piece  # else it stays in memory until the next one arrives
-            self._windows.progressed((site, True), time.monotonic())
-            try:
-                await self._start_writing(arrival, batch)
-            except OSError as e:
-                self._sites.not_written(site, e)
-                raise
-            written += len(batch)
-            batch = []
-            yield wire.Ack(chunks=written)
+        writing: asyncio.Future[None] = asyncio.create_task(asyncio.sleep(0))
+        try:
+            async for piece in pieces:
+                batch.append(piece)
+                has_room = sum(each.window_bytes for each in batch) < CHUNK_BYTES
+                if piece.has_next and has_room:
+                    continue
+                del piece  # else it stays in memory until the next one arrives
+                self._windows.progressed((site, True), time.monotonic())
+                written += len(batch)
+                writing = self._start_writing(arrival, batch)
+                batch = []
+                await asyncio.shield(writing)
+                yield wire.Ack(chunks=written)
+        except OSError as e:
+            self._sites.not_written(site, e)
+            raise
+        finally:
+            await self._keep_rest(arrival, writing, batch)
 
     async def submit(self, peer: str | None, frames: AsyncIterator[wire.Frame | Chunk]) -> AsyncIterator[wire.Reply]:
         """See wire.proto."""
@@ -249,6 +255,7 @@ class Transfers:
             self._parallel[upload.site, upload.announce.upload] = arrival
         else:
             first.want.window = self._windows.open(upload.partial, time.monotonic())
+        self._count_attempt(upload.site)
         yield first
         async with aclosing(
             _seals(stream) if parallel else self._receive(arrival, stream, first.want.window)
@@ -263,6 +270,12 @@ class Transfers:
                     receipt = await asyncio.to_thread(self._sites.accept, upload, seen)
                     yield wire.Reply(verdict=self._verdict(upload.site, receipt))
                     return
+
+    def _count_attempt(self, site: str) -> None:
+        """Count a call of an upload, and warn if the site's earlier ones have all ended before a whole chunk."""
+        if self._fruitless[site] == FRUITLESS_ATTEMPTS:
+            log.warning("site %s cannot upload: %s", site, NO_WHOLE_CHUNK, extra={"site": site})
+        self._fruitless[site] += 1
 
     def _open_arrival(self, upload: Upload, announced: wire.Frame) -> _Arrival:
         """Accept an offer of deltas, unless its base is no file that the site may download."""
@@ -293,6 +306,7 @@ class Transfers:
         """
         partial = arrival.upload.partial
         batch: list[Chunk] = []
+        batch_began = time.monotonic()
         seen = 0
         room = window * CHUNK_BYTES  # that the sender has left before the next Ack
         writing: asyncio.Future[None] = asyncio.create_task(asyncio.sleep(0))
@@ -306,15 +320,18 @@ class Transfers:
                 elif not frame.HasField("seal"):
                     raise TransportError("an upload consists of chunks and a seal")
                 sender_waits = room < CHUNK_BYTES or not isinstance(frame, Chunk)
-                if not sender_waits and len(batch) < ACK_EVERY:
+                is_slow = time.monotonic() - batch_began > _BATCH_SECONDS
+                if not (sender_waits or is_slow) and len(batch) < ACK_EVERY:
                     continue
-                await writing
+                await asyncio.shield(writing)
+                batch_began = time.monotonic()
                 window = self._windows.grant(partial)
                 written = seen - len(batch)
                 unwritten_bytes = sum(piece.window_bytes for piece in batch)
                 writing, batch = self._start_writing(arrival, batch), []
-                if sender_waits or unwritten_bytes > (window - 1) * CHUNK_BYTES:  # it needs an Ack of these chunks too
-                    await writing
+                fills_window = unwritten_bytes > (window - 1) * CHUNK_BYTES
+                if sender_waits or is_slow or fills_window:  # the Ack covers these chunks too
+                    await asyncio.shield(writing)
                     written, unwritten_bytes = seen, 0
                 if written:
                     room = window * CHUNK_BYTES - unwritten_bytes
@@ -323,7 +340,16 @@ class Transfers:
                     yield list(frame.seal.digests)
             raise TransportError("the upload ended without a seal")
         finally:
-            await asyncio.gather(writing, return_exceptions=True)
+            await self._keep_rest(arrival, writing, batch)
+
+    async def _keep_rest(self, arrival: _Arrival, writing: asyncio.Future[None], batch: Sequence[Chunk]) -> None:
+        """Write all that has arrived on a call, which may be interrupted. What fails, the site sends again."""
+        writes = [writing, self._start_writing(arrival, batch)] if batch else [writing]
+        written = asyncio.gather(*writes, return_exceptions=True)
+        try:
+            await asyncio.shield(written)
+        finally:
+            await written  # after a cut, gRPC first ends the stream and then cancels its handler
 
     def _start_writing(self, arrival: _Arrival, pieces: Sequence[Chunk]) -> asyncio.Future[None]:
         workers = self._coders if any(piece.is_delta for piece in pieces) else None
@@ -342,6 +368,8 @@ class Transfers:
             if plain is None or upload.partial.damaged:  # else it was a duplicate
                 arrival.has_bad_delta |= piece.is_delta
         size = sum(len(piece.data) for piece in pieces)
+        if again < len(pieces):
+            self._fruitless[upload.site] = 0
         self._sites.received(upload, size, saved)
         self._emit(ChunksReceived(upload.site, size, again, saved))
 

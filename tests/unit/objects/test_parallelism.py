@@ -36,7 +36,7 @@ def test_connections_return_when_the_link_recovers():
     assert (usual(parallelism, 1, 7), usual(parallelism, 200, 7, 1200)) == (1, 32)
 
 
-def test_a_link_that_starves_its_connections_ends_with_one_chunk_at_a_time():
+def test_a_link_that_starves_its_connections_ends_with_one_of_them():
     parallelism = Parallelism(0.2)
     parallelism.failed(3, 0.0, 1.0)  # a reset
     assert not parallelism.overshot(3.0)
@@ -46,7 +46,7 @@ def test_a_link_that_starves_its_connections_ends_with_one_chunk_at_a_time():
     for now in (20.0, 20.1, 40.0, 60.0):
         parallelism.failed(0, now - 10, now)
         windows.append((parallelism.connections, parallelism.window))
-    assert windows == [(2, 4), (2, 4), (1, 4), (1, 1)]
+    assert windows == [(2, 4), (2, 4), (1, 4), (1, 4)]
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -167,9 +167,17 @@ FIRST_MESSAGE_SECONDS: Final = Limit(
     "Clients send the message immediately",
     "The call fails with Unavailable",
 )
+SILENT_SECONDS: Final = Limit(
+    _CALLS,
+    "Time without a byte on the connection of a control stream, while none of the site's transfers moves data",
+    10,
+    "seconds",
+    "A site that is idle answers a ping every 5 seconds",
+    "The server closes the connection within 2 more seconds, and the site is lost until it reconnects",
+)
 STALL_SECONDS: Final = Limit(
     _CALLS,
-    "Time without a chunk in an upload or download",
+    "Time without a chunk in a download, or without data from the site in an upload",
     60,
     "seconds",
     "The server releases the resources of a stalled transfer; the site resumes it in another call",

@@ -26,6 +26,7 @@ from ...base.text.formatting import cause
 from ...base.text.last_error import RETRY_LINE
 from ...errors import FedJobError, NotAdmitted, RemoteProtocolError, ServerLost, TransportError
 from ...transport.wire import wire_pb2 as wire
+from ...transport.wire.options import HEARTBEAT_SECONDS
 from ...transport.wire.status import PermissionDenied
 from ...trust.security import tls
 from .changes import Changes
@@ -95,6 +96,7 @@ class ControlStream:
         self._on_unraised_failure = on_unraised_failure
         self._outbox: _Outbox = queue.SimpleQueue()
         self._disconnected_at = time.monotonic()
+        self._heartbeat_at = time.monotonic()
         self._has_connected = False
         self._logged_cause = ""  # of the current outage
         self._is_failure_raised = False
@@ -236,6 +238,8 @@ class ControlStream:
 
     def _receive(self, event: wire.Downward) -> None:
         validate_task(event)
+        if event.HasField("packet"):
+            self._send_heartbeat()
         with self._changes:
             if event.HasField("end") and self.end is None:
                 self.end = event.end
@@ -243,6 +247,12 @@ class ControlStream:
             # An acknowledgement of logs may come on a call that a renewal has replaced.
             if not self.is_connected and not event.HasField("logged"):
                 self._mark_connected()
+
+    def _send_heartbeat(self) -> None:
+        """Show the server that this site is alive, while its ping waits behind a window of packets."""
+        if time.monotonic() - self._heartbeat_at >= HEARTBEAT_SECONDS:
+            self._heartbeat_at = time.monotonic()
+            self.send(wire.Upward())
 
     def _mark_connected(self) -> None:
         self.state = State.CONNECTED

@@ -6,6 +6,7 @@ import logging
 import time
 
 from ...errors import TransportError
+from ...transport.objects.chunks import FRUITLESS_ATTEMPTS, NO_WHOLE_CHUNK
 from ...transport.wire.status import Gone, PermissionDenied
 from .changes import Changes
 from .control_stream import MAX_BACKOFF_SECONDS, ControlStream, with_jitter
@@ -29,6 +30,7 @@ class Outage:
     def end(self) -> None:
         """Start over, as the transfer has made progress."""
         self._progress_at = time.monotonic()
+        self._retries = 0  # while the server was reachable
         self._backoff_seconds = _FIRST_BACKOFF_SECONDS
 
     def back_off(self, error: TransportError) -> None:
@@ -51,7 +53,14 @@ class Outage:
                 raise stream.explain_lost_server(error) from error
             log.info("transfer interrupted (%s); resuming", error)
             self._changes.wait_for(lambda: stream.end or stream.failure, with_jitter(self._backoff_seconds))
+            if stream.is_connected:
+                self._count_retry(error)
         self._backoff_seconds = min(self._backoff_seconds * 2, MAX_BACKOFF_SECONDS)
+
+    def _count_retry(self, error: TransportError) -> None:
+        self._retries += 1
+        if self._retries == FRUITLESS_ATTEMPTS:
+            log.warning("a transfer is stuck (%s): %s", error, NO_WHOLE_CHUNK)
 
 
 def drop_frames(error: TransportError) -> None:

@@ -32,7 +32,14 @@ class Outgoing:
         self.announce, self._parts, self._counters = announce, parts, counters
         self.sizes = [part.layout.size for part in parts]
         self._tables = [ChunkTable(size) for size in self.sizes]
+        self._wanted_bytes = sum(self.sizes)
         self.failure: Exception | None = None
+
+    def note_wanted(self, ranges: Sequence[Range]) -> bool:
+        """Return whether the server lacks less than before. It keeps chunks that it has had no time to confirm."""
+        before = self._wanted_bytes
+        self._wanted_bytes = sum(each.stop - each.start for each in ranges)
+        return self._wanted_bytes < before
 
     def read(self, chunk: Range) -> Chunk:
         """Return a chunk to send. Raises any tensor's own error."""
@@ -98,6 +105,8 @@ class Upload:
             if event.stream is self._call:
                 raise reply
             self._transfer.fail(event.stream, reply)
+        elif not reply.ByteSize():  # a heartbeat
+            pass
         elif isinstance(reply, wire.Ack):
             self._take_ack(event, reply)
         elif reply.HasField("want"):
@@ -114,6 +123,8 @@ class Upload:
             raise TransportError("the server asked for further chunks before the seal")
         ranges = [Range(each.part, each.start, each.stop) for each in want.ranges]
         chunks.check_ranges(ranges, self._result.sizes)
+        if self._result.note_wanted(ranges):
+            self._progressed()
         self._transfer.begin(ranges)
         self._transfer.window = min(want.window, MOST_CHUNKS) or self._transfer.window
         self._owes_seal = True

@@ -33,6 +33,11 @@ CHUNK_BYTES = 1 << 20  # 1 to 2 MiB is fastest: smaller chunks cost more calls, 
 WINDOW_CHUNKS = 16  # in flight on a single connection. Windows are in plain chunks, and a delta takes a part of one
 ACK_EVERY = 4  # chunks; acknowledging each one costs a quarter of the throughput
 _LEAST_WINDOW_BYTES = CHUNK_BYTES // 8  # bounds the number of deltas in a window
+FRUITLESS_ATTEMPTS = 5  # in a row, after which a transfer is reported as stuck
+NO_WHOLE_CHUNK = (
+    f"{FRUITLESS_ATTEMPTS} attempts in a row ended before a chunk of 1 MiB had arrived; "
+    "check the link, and whether a proxy or firewall limits the duration or size of a connection"
+)
 DIGEST_BYTES = 16
 MAX_RANGES = 64  # per Want; bounds the size of the message, not how much may be missing
 _NONE = bytes(DIGEST_BYTES)  # "not held"; data with this digest occurs with a probability of 2^-128

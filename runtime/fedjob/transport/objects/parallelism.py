@@ -19,7 +19,7 @@ _GAIN = 1.15  # in rate, for which twice the connections are worth having
 _CHANGE = 1.5  # in rate with the same connections, which outdates all measurements
 _PERIOD_SECONDS = 3.0  # at least, of a measurement
 _SILENT_SECONDS, _SILENT_ROUND_TRIPS = 2.0, 12  # without any chunk: the link is far slower than guessed
-_STARVED_SECONDS = 5.0  # of a request that fails: the time in which a ping must be answered
+_STARVED_SECONDS = 5.0  # of a request that fails: an earlier failure is a reset
 _VALID_SECONDS = 60.0  # of a measured rate
 
 
@@ -32,14 +32,11 @@ class Parallelism:
         self.connections: int = min(1 << math.ceil(math.log2(needed)), SITE_CONNECTIONS.value)
         self._rates: dict[int, tuple[float, float]] = {}  # chunks per second and when, by number of connections
         self._guessing, self._failed_at = True, -math.inf
-        self._crawling = False  # even one connection has failed so
         self.begin(0.0)
 
     @property
     def window(self) -> int:
         """Bytes to have in flight, in plain chunks."""
-        if self._crawling and self.connections == 1:
-            return 1
         return max(self.connections, 2) * CHUNKS_PER_CONNECTION
 
     def begin(self, now: float) -> None:
@@ -56,10 +53,10 @@ class Parallelism:
         return True
 
     def failed(self, connection: int, began: float, now: float) -> None:
-        """Halve the connections if one has failed after a long time: with too small a share, it misses its pings."""
+        """Halve the connections if one has failed after a long time: with too small a share, it stalls."""
         if connection < self.connections and now - max(began, self._failed_at) > _STARVED_SECONDS:
             self._rates[self.connections], self._failed_at = (0.0, now), now
-            self._crawling, self.connections = self.connections == 1, max(self.connections // 2, 1)
+            self.connections = max(self.connections // 2, 1)
             self.begin(now)
 
     def arrived(self, now: float, size: int = CHUNK_BYTES) -> None:

@@ -16,19 +16,20 @@ from ... import __version__
 from ...base.text.sanitize import legible
 from ...errors import TransportError
 from ...trust.security.certificates import Credentials
-from ..objects.chunks import CHUNK_BYTES, WINDOW_CHUNKS, Chunk, Range
+from ..objects.chunks import CHUNK_BYTES, Chunk, Range
+from ..objects.windows import MOST_CHUNKS
 from . import frames
 from . import wire_pb2 as wire
 from .decode import read_message
 from .download import Download
 from .link import Link
-from .options import CONNECTION_OPTIONS, SERVICE
+from .options import CLIENT_OPTIONS, SERVICE
 from .status import error_of
 from .transfer import Transfer
 from .versions import PROTOCOL
 
 _CLIENT_OPTIONS = [
-    *CONNECTION_OPTIONS,
+    *CLIENT_OPTIONS,
     ("grpc.initial_reconnect_backoff_ms", 100),
     # Despite its name, the timeout of one attempt: TCP, TLS and HTTP/2 settings take several round trips.
     ("grpc.min_reconnect_backoff_ms", 10_000),
@@ -39,14 +40,12 @@ _CHUNK_OPTIONS = [*_CLIENT_OPTIONS, ("grpc.use_local_subchannel_pool", 1)]
 # gRPC closes an idle connection for chunks after this time, or up to twice as long. If the server closed them first,
 # gRPC would write a line to the script's log for each.
 _IDLE_SECONDS = 25
-# On a near link, a fixed window bounds what is lost with the connection: this much, what the server has read ahead, what
-# gRPC has queued, and a partially received chunk.
-_NEAR_OPTIONS = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", (WINDOW_CHUNKS - 8) * CHUNK_BYTES)]
-# On a far link, gRPC sizes the window by pings. Their answers wait behind seconds of chunks in the gateway's buffers.
-_FAR_OPTIONS = [("grpc.http2.bdp_probe", 1), ("grpc.http2.ping_timeout_ms", 20_000)]
+# On a far link, only the transfer's own window limits what is in flight. A connection may also get a small share.
+_FAR_OPTIONS = [("grpc.http2.lookahead_bytes", MOST_CHUNKS * CHUNK_BYTES), ("grpc.http2.ping_timeout_ms", 20_000)]
 _FAR_SECONDS = 0.0625  # of a round trip
 _OPENING_ROUND_TRIPS = 4  # until the first answer on a new connection
 _EXEMPT = "no_grpc_proxy"  # hosts that gRPC dials directly, even with a proxy in its options; unset, it reads no_proxy
+_HEARTBEAT = wire.Downward()
 _environment = threading.Lock()
 
 
@@ -73,6 +72,8 @@ class Channel:
             round_trips = 1 if connection.tried else _OPENING_ROUND_TRIPS
             connection.tried = True
             for event in mapped(connection.attend(events, timeout=timeout_seconds)):
+                if event == _HEARTBEAT:
+                    continue
                 if self.link.far is None:
                     self.link.far = time.monotonic() - began > round_trips * _FAR_SECONDS
                 yield event
@@ -204,7 +205,7 @@ class _Connection:
             if self._closed:
                 return self.channel  # on which every call fails
             if number not in self._numbered:
-                options = dict([*_CHUNK_OPTIONS, *(_FAR_OPTIONS if far else _NEAR_OPTIONS), *self._options])
+                options = dict([*_CHUNK_OPTIONS, *(_FAR_OPTIONS if far else ()), *self._options])
                 options["grpc.client_idle_timeout_ms"] = _IDLE_SECONDS * 1000
                 self._numbered[number] = self._open(list(options.items()))
             self._last_calls[number] = time.monotonic()

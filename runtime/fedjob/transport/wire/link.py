@@ -62,7 +62,7 @@ class Link:
             lease.renew(parallelism.window)
             # This saves a download a round trip, and the server's memory is safe: it sends only so much at once.
             lease.granted = None if upload else self._last
-            yield Spread(lease, parallelism, self._turns[not upload])
+            yield Spread(lease, parallelism, self._turns[not upload], upload)
             self._last = lease.granted
 
     def _probe(self, channel: grpc.Channel, window: int, *, upload: bool) -> None:

@@ -18,10 +18,11 @@ from ...errors import IdentityError, PeerFailed, StateError, TransportError
 from ...trust.security.certificates import Credentials
 from ...trust.security.spiffe import Identity
 from ..objects.chunks import CHUNK_BYTES, Chunk, Range
+from ..objects.windows import MOST_CHUNKS
 from . import frames
 from . import wire_pb2 as wire
 from .channel import mapped
-from .options import CONNECTION_OPTIONS, SERVICE
+from .options import CLIENT_OPTIONS, PATIENT_MILLISECONDS, SERVICE
 from .server import SERVER_OPTIONS, peer_of, peers_end, server_tls
 
 NAME = "peer.fedjob.invalid"  # in the certificate of every listening site
@@ -142,7 +143,8 @@ class PacketChannel:
     """A connection to another site that stays open: a handshake for each batch would cost more than the batch."""
 
     def __init__(self, address: str, credentials: Credentials) -> None:
-        self._channel = _channel(address, credentials)
+        # No heartbeats answer packets, so a ping may wait behind them. The deadline of each call detects a dead site.
+        self._channel = _channel(address, credentials, ("grpc.http2.ping_timeout_ms", PATIENT_MILLISECONDS))
         self._post = self._channel.stream_unary(f"/{_PEER_SERVICE}/Post", wire.Packet.SerializeToString)
 
     def post(self, packets: Sequence[wire.Packet]) -> None:
@@ -157,12 +159,14 @@ class PacketChannel:
         self._channel.close()
 
 
-def _channel(address: str, credentials: Credentials) -> grpc.Channel:
+def _channel(address: str, credentials: Credentials, *overrides: tuple[str, int]) -> grpc.Channel:
     tls = grpc.ssl_channel_credentials(credentials.ca_pem, credentials.key_pem, credentials.cert_pem)
     options = [
-        *CONNECTION_OPTIONS,
+        *CLIENT_OPTIONS,
+        ("grpc.http2.lookahead_bytes", MOST_CHUNKS * CHUNK_BYTES),
         ("grpc.min_reconnect_backoff_ms", _CONNECT_SECONDS * 1000),
         ("grpc.ssl_target_name_override", NAME),
         ("grpc.enable_http_proxy", 0),
+        *overrides,
     ]
-    return grpc.secure_channel(address, tls, options)
+    return grpc.secure_channel(address, tls, list(dict(options).items()))

@@ -31,7 +31,8 @@ from ..objects.chunks import Chunk
 from . import frames
 from . import wire_pb2 as wire
 from .calls import REVOKED, OpenCalls
-from .options import CONNECTION_OPTIONS, SERVICE, UPLOAD_KEY
+from .liveness import Liveness
+from .options import CONNECTION_OPTIONS, PATIENT_MILLISECONDS, SERVICE, UPLOAD_KEY
 from .peer_connections import PeerConnections
 
 log = logging.getLogger(__name__)
@@ -39,6 +40,7 @@ log = logging.getLogger(__name__)
 _READ_BYTES = 256 << 10
 SERVER_OPTIONS = [
     *CONNECTION_OPTIONS,
+    ("grpc.http2.ping_timeout_ms", PATIENT_MILLISECONDS),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 2_000),
     # A busy machine sends delayed pings in bursts. Closing its connection for that would make things worse.
     ("grpc.http2.max_ping_strikes", 0),
@@ -120,9 +122,10 @@ async def serve(
     """
     server = grpc.aio.server(options=SERVER_OPTIONS)
     calls = calls or OpenCalls()
-    handlers = _handlers(service, calls, sharers * OPEN_CALLS.value)
+    liveness = Liveness()
+    handlers = _handlers(service, calls, liveness, sharers * OPEN_CALLS.value)
     if isinstance(service, ParallelService):
-        handlers |= _parallel_handlers(service, calls)
+        handlers |= _parallel_handlers(service, calls, liveness)
         calls.connections = PeerConnections(service.granted_connections + SPARE_CONNECTIONS.value)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
     tls = server_tls(credentials, newest or (lambda: credentials))
@@ -159,22 +162,28 @@ class _Changes:
             return _configuration(newest)
 
 
-def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, grpc.RpcMethodHandler]:
+def _handlers(
+    service: Service, calls: OpenCalls, liveness: Liveness, most_calls: int
+) -> dict[str, grpc.RpcMethodHandler]:
     counted = partial(_counted, calls, most_calls)
 
     async def attend(_requests: object, context: Any) -> AsyncIterator[wire.Downward]:
         replies = service.attend(peer_of(context), _messages(context, float("inf")))
-        async for event in _answered(counted(_until(peers_end(context), replies), context), context):
+        replies = _until(peers_end(context), replies)
+        replies = liveness.watch(replies, context, peer_of(context), wire.Downward(), is_control=True)
+        async for event in _answered(counted(replies, context), context):
             yield event
 
     async def fetch(_requests: object, context: Any) -> AsyncIterator[bytes]:
         pieces = _while(peers_end(context), _fetched(service, context))
+        pieces = liveness.watch(pieces, context, peer_of(context), None)
         async for piece in _answered(counted(_not_stalled(calls, pieces, context), context), context):
             yield piece
 
     async def submit(_requests: object, context: Any) -> AsyncIterator[wire.Reply]:
-        replies = service.submit(peer_of(context), _messages(context, STALL_SECONDS.value))
-        async for reply in _answered(counted(_until(peers_end(context), replies), context), context):
+        replies = service.submit(peer_of(context), _messages(context, STALL_SECONDS.value, liveness=liveness))
+        replies = liveness.watch(_until(peers_end(context), replies), context, peer_of(context), wire.Reply())
+        async for reply in _answered(counted(replies, context), context):
             yield reply
 
     streams = grpc.stream_stream_rpc_method_handler
@@ -186,7 +195,9 @@ def _handlers(service: Service, calls: OpenCalls, most_calls: int) -> dict[str, 
     }
 
 
-def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, grpc.RpcMethodHandler]:
+def _parallel_handlers(
+    service: ParallelService, calls: OpenCalls, liveness: Liveness
+) -> dict[str, grpc.RpcMethodHandler]:
     async def reserve(context: Any) -> AsyncIterator[bytes]:
         yield service.reserve(peer_of(context), await _only(context, FIRST_MESSAGE_SECONDS.value)).SerializeToString()
 
@@ -195,13 +206,20 @@ def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, 
 
     async def submit_ranges(context: Any) -> AsyncIterator[bytes]:
         upload = dict(context.invocation_metadata()).get(UPLOAD_KEY, "")
-        pieces = _messages(context, STALL_SECONDS.value, STALL_SECONDS.value)
+        pieces = _messages(context, STALL_SECONDS.value, STALL_SECONDS.value, liveness)
         async for ack in service.submit_ranges(peer_of(context), upload, pieces):
             yield ack.SerializeToString()
 
-    def handler(answer: Callable[..., AsyncIterator[bytes]], read: Callable[[bytes], Any], *, chunk: bool) -> Any:
+    def handler(
+        answer: Callable[..., AsyncIterator[bytes]],
+        read: Callable[[bytes], Any],
+        *,
+        chunk: bool,
+        heartbeat: bytes | None = None,
+    ) -> Any:
         async def guarded(_requests: object, context: Any) -> AsyncIterator[bytes]:
-            replies = _not_stalled(calls, _while(peers_end(context), answer(context)), context)
+            replies = liveness.watch(_while(peers_end(context), answer(context)), context, peer_of(context), heartbeat)
+            replies = _not_stalled(calls, replies, context)
             most = CHUNK_CALLS.value if chunk else OPEN_CALLS.value
             async for reply in _answered(_counted(calls, most, replies, context, chunk=chunk), context):
                 yield reply
@@ -211,7 +229,7 @@ def _parallel_handlers(service: ParallelService, calls: OpenCalls) -> dict[str, 
     return {
         "Reserve": handler(reserve, partial(frames.read_small, wire.Demand), chunk=False),
         "FetchRanges": handler(fetch_ranges, partial(frames.read_small, wire.Wanted), chunk=True),
-        "SubmitRanges": handler(submit_ranges, frames.read_chunk, chunk=True),
+        "SubmitRanges": handler(submit_ranges, frames.read_chunk, chunk=True, heartbeat=b""),
     }
 
 
@@ -230,12 +248,18 @@ def _reading(read: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
     return deserialize
 
 
-async def _messages(context: Any, stall_seconds: float, first_seconds: float = 0.0) -> AsyncIterator[Any]:
-    """Yield a peer's messages. Raises Unreadable for an invalid one, and TransportError if the next one is late."""
+async def _messages(
+    context: Any, stall_seconds: float, first_seconds: float = 0.0, liveness: Liveness | None = None
+) -> AsyncIterator[Any]:
+    """Yield a peer's messages. Raises Unreadable for an invalid one, and TransportError if the next one is late.
+
+    liveness: for an upload, whose messages are not late while the peer's data arrives.
+    """
+    timeout = partial(liveness.stall_timeout, peer_of(context)) if liveness else asyncio.timeout
     seconds: float = first_seconds or FIRST_MESSAGE_SECONDS.value
     while True:
         try:
-            async with asyncio.timeout(seconds) if seconds < float("inf") else contextlib.nullcontext():
+            async with timeout(seconds) if seconds < float("inf") else contextlib.nullcontext():
                 # Unless it is exhausted, gRPC's request iterator keeps the call in a reference cycle, and a call
                 # counts against `max_concurrent_streams` until it is freed.
                 message = await context.read()

@@ -6,11 +6,23 @@ import contextlib
 import ipaddress
 import os
 import socket
+import struct
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
 Address = tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]
+_TCP_INFO = struct.Struct("=52xI64xQQ")  # of Linux's tcp_info: last_data_recv, bytes_acked and bytes_received
+
+
+@dataclass(frozen=True)
+class Traffic:
+    """The kernel's account of a connection. silent_seconds: since data last arrived. delivered_bytes: acknowledged."""
+
+    silent_seconds: float
+    delivered_bytes: int
+    received_bytes: int
 
 
 def parse_peer(peer: str) -> Address | None:
@@ -23,6 +35,19 @@ def parse_peer(peer: str) -> Address | None:
 def list_connected() -> set[Address]:
     """Return the remote addresses of all open connections."""
     return {address for address, _ in _open_sockets()}
+
+
+def read_traffic() -> dict[Address, Traffic]:
+    """Return the traffic of all open connections, by remote address; none on other systems than Linux."""
+    if not hasattr(socket, "TCP_INFO"):
+        return {}
+    found = {}
+    for address, connection in _open_sockets():
+        with contextlib.suppress(OSError):  # it is not TCP
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+            silent_milliseconds, delivered, received = _TCP_INFO.unpack(info.ljust(_TCP_INFO.size, b"\0"))
+            found[address] = Traffic(silent_milliseconds / 1000, delivered, received)
+    return found
 
 
 def disconnect(address: Address) -> None:

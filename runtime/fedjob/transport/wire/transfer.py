@@ -47,6 +47,7 @@ class Spread:
     lease: Lease
     parallelism: Parallelism
     opposite: threading.Lock
+    is_upload: bool
 
 
 class Transfer:
@@ -169,7 +170,9 @@ class Transfer:
         spread.lease.renew(parallelism.window)
         window = max(min(grant.window, parallelism.window), 1)
         count = max(min(grant.connections, parallelism.connections, window // CHUNKS_PER_CONNECTION), 1)
-        busy = () if overshot else (request.connection + 1 for request in self.schedule.open)
+        # The chunks of a dropped upload would still drain from the buffers of a proxy, and then travel again.
+        drops_busy = overshot and not spread.is_upload
+        busy = () if drops_busy else (request.connection + 1 for request in self.schedule.open)
         if spread.opposite.acquire(blocking=False):
             try:
                 self.connections.keep(max([parallelism.connections, *busy]))
