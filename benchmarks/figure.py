@@ -71,6 +71,7 @@ class Settings:
     table_rows: int = 1_000_000
     placed_jobs: int = 1000
     placements: int = 3
+    slow_links: tuple[tuple[float, int], ...] = ((1, 5 * MIB), (5, 12 * MIB), (5, 24 * MIB))  # Mbit/s, and a model
     listed_jobs: int = 1000
     releases: tuple[str, ...] = ("20a10a60",)
 

@@ -55,7 +55,7 @@ def _compare(settings: Settings, link: str) -> Figure:
     seconds: dict[str, list[float]] = {"direct": [], "relayed": []}
     for _ in range(min(_PAIRS, settings.transfers)):
         for way, found in seconds.items():
-            with _running(settings.folder / "relay", job, is_relayed=way == "relayed") as run:
+            with running(settings.folder / "relay", job, is_relayed=way == "relayed") as run:
                 run.until("received", _ROUNDS - 1)
             found += run.marks.round_seconds(1)[1:]
             lightened(settings.folder / "relay")
@@ -66,7 +66,7 @@ def _compare(settings: Settings, link: str) -> Figure:
 
 
 @contextlib.contextmanager
-def _running(folder: Path, job: ours.Job, *, is_relayed: bool) -> Iterator[ours.Running]:
+def running(folder: Path, job: ours.Job, *, is_relayed: bool) -> Iterator[ours.Running]:
     """Start the processes of a job as `fedjob run` would."""
     with marks(emptied(folder)) as seen:
         run = Run(jobfile.load(ours.write(folder, job, seen)), folder / "run", folder, {})

@@ -45,6 +45,7 @@ import scaling
 import secure_aggregation
 import server_memory
 import simulation
+import slow_link
 import stalled_sites
 import startup
 import traffic
@@ -73,6 +74,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "gateway": gateway.measure,
     "remote-sites": gateway.measure_memory,
     "relay": relayed_round.measure,
+    "slow-link": slow_link.measure,
     **far_round.MEASURES,
     **deltas.MEASURES,
     **regressions.MEASURES,
@@ -103,6 +105,7 @@ SMOKE = Settings(
     far_model=16 * MIB, turns=1, fine_tunes=False,
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
     tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1, listed_jobs=20,
+    slow_links=((20, MIB),),
 )  # fmt: skip
 
 

@@ -23,15 +23,15 @@ ROUNDS = {"rounds": 2, "quorum": 3}
 
 @pytest.fixture
 def far(monkeypatch):
-    """Return a context in which new processes talk over 400 Mbit/s with a round trip of 50 ms."""
+    """Return a context in which new processes share a link with a round trip of 50 ms, by default of 400 Mbit/s."""
     monkeypatch.syspath_prepend(Path(__file__).parents[2] / "benchmarks")
     from far_loopback import NoLinkError, far_loopback
     from link import Conditions
 
     @contextlib.contextmanager
-    def entered():
+    def entered(bytes_per_second=5e7, queue_bytes=8 << 20):
         try:
-            with far_loopback(Conditions("cubic", 5e7, 0.05, 8 << 20), seed=1) as link:
+            with far_loopback(Conditions("cubic", bytes_per_second, 0.05, queue_bytes), seed=1) as link:
                 yield link
         except NoLinkError as e:
             pytest.skip(str(e))
@@ -60,6 +60,38 @@ def test_resets_change_no_byte(new_job, far, mebibytes, spec):
     assert not link.up.resets + link.down.resets
     assert len(link.connections) > 3 * 8
     assert run.model == job.run().model
+
+
+@pytest.mark.rotate(2)
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {},
+        {"server": {"aggregators": 1}},
+        {"workflow": {"type": "Swarm", "rounds": 1, "options": {"peers": "Relay"}}},
+        {"workflow": {"type": "Swarm", "rounds": 1, "options": {"peers": "Direct"}}},
+    ],
+    ids=["plain", "aggregators", "relayed", "direct"],
+)
+def test_two_sites_that_share_a_slow_link_lose_no_connection(new_job, far, spec):
+    job = new_job(f"SIZE = 1{SCRIPT}", "ab", **{"workflow": {"rounds": 1}, **spec})
+    with far(125_000, 125_000):  # 1 Mbit/s, with a queue of one second
+        run = job.start()
+        assert run.wait(380) == 0, run.story()
+    assert " lost" not in run.story()
+    assert run.model == job.run().model
+
+
+@pytest.mark.parametrize(("megabits", "mebibytes"), [(1, 3), (5, 12)])
+def test_a_slow_link_behind_the_relay_of_a_machine_loses_no_connection(far, tmp_path, megabits, mebibytes):
+    from far_loopback import NoLinkError
+    from slow_link import measure_round
+
+    try:
+        figure = measure_round(tmp_path, megabits, mebibytes << 20, seed=1)
+    except NoLinkError as e:
+        pytest.skip(str(e))
+    assert figure.detail["lost_connections"] == 0
 
 
 def test_kills_in_the_middle_of_transfers_change_no_byte(new_job, far, until):
