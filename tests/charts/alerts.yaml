@@ -39,6 +39,11 @@ tests:
       - {series: 'fedjob_job_server_restarts{namespace="sys", job_namespace="t", federated_job="j"}', values: 0x30 1x29}
       - {series: 'fedjob_server_state{job_namespace="t", federated_job="j", state="Running"}', values: 1x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="j", site="a"}', values: 1x20 0x5 1x34}
+      - {series: 'fedjob_job_site_awaited{job_namespace="t", federated_job="in-line", site="a", reason="WaitingForQueue"}', values: 1x60}
+      - {series: 'fedjob_job_site_awaited{job_namespace="t", federated_job="j", site="a", reason="Pending"}', values: 1x3}
+      - {series: 'fedjob_job_site_restarts{job_namespace="t", federated_job="j", site="a"}', values: 0x20 1x39}
+      - {series: 'fedjob_job_round{job_namespace="t", federated_job="j"}', values: 0+1x60}
+      - {series: 'fedjob_server_site_state{job_namespace="t", federated_job="j", site="a", state="Training"}', values: 1x60}
       - {series: 'fedjob_server_round_elapsed_seconds{job_namespace="t", federated_job="j"}', values: 100x60}
       - {series: 'fedjob_server_round_timeout_seconds{job_namespace="t", federated_job="j"}', values: 3600x60}
       - {series: 'fedjob_server_updates_total{job_namespace="t", federated_job="j", site="a", result="Accepted"}', values: 0+1x60}
@@ -172,6 +177,10 @@ tests:
       - {series: 'fedjob_server_state{job_namespace="t", federated_job="j", state="Running"}', values: 1x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="j", site="b"}', values: 0x60}
       - {series: 'fedjob_server_site_connected{job_namespace="t", federated_job="waits", site="b"}', values: 0x60}
+      - {series: 'fedjob_job_site_awaited{job_namespace="t", federated_job="unapproved", site="a", reason="NeedsApproval"}', values: 1x60}
+      - {series: 'fedjob_job_site_awaited{job_namespace="t", federated_job="j", site="b", reason="NotConnected"}', values: 1x60}
+      - {series: 'fedjob_job_site_absent{job_namespace="t", federated_job="j", site="b"}', values: 1x60}
+      - {series: 'fedjob_server_site_state{job_namespace="t", federated_job="j", site="c", state="Training"}', values: 1x60}
       - {series: 'fedjob_server_round_elapsed_seconds{job_namespace="t", federated_job="j"}', values: 3300x60}
       - {series: 'fedjob_server_round_timeout_seconds{job_namespace="t", federated_job="j"}', values: 3600x60}
       - {series: 'fedjob_server_updates_total{job_namespace="t", federated_job="j", site="b", result="NotFinite"}', values: 0x20 4x39}
@@ -224,3 +233,87 @@ tests:
             exp_annotations:
               summary: "The API server rejects objects of job t/large: Forbidden."
               description: Possible causes are a quota of the namespace, such as one on storage, an admission policy, or a role of another version.
+
+  - name: a site whose script fails again after each retry, and a job of three minutes that ends without a site
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_job_site_awaited{job_namespace="t", federated_job="j", site="c", reason="RestartBudgetExhausted"}', values: 1x6 stale _ 1x30}
+      - {series: 'fedjob_job_site_absent{job_namespace="t", federated_job="k", site="c"}', values: 1x30}
+      - {series: 'fedjob_job_condition{job_namespace="t", federated_job="k", type="Degraded", status="True", reason="SiteFailed"}', values: 1x30}
+      - {series: 'fedjob_job_site_missing{job_namespace="t", federated_job="short", site="c"}', values: _x3 1x30}
+    alert_rule_test:
+      - {alertname: FedjobWaitsForSites, eval_time: 14m, exp_alerts: []}
+      - alertname: FedjobWaitsForSites
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: j, site: c}
+            exp_annotations:
+              summary: "Job t/j is waiting for site c."
+      - alertname: FedjobSiteOut
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: k, site: c, reason: SiteFailed}
+            exp_annotations:
+              summary: "Site c is not participating in job t/k: SiteFailed."
+      - alertname: FedjobResultLacksSite
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: short, site: c}
+            exp_annotations:
+              summary: "Job t/short is complete, but its result lacks site c."
+
+  - name: a round waits for a slow site
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_server_state{job_namespace="t", federated_job="j", state="Running"}', values: 1x30}
+      - {series: 'fedjob_server_round_elapsed_seconds{job_namespace="t", federated_job="j"}', values: 0+60x30}
+      - {series: 'fedjob_server_round_timeout_seconds{job_namespace="t", federated_job="j"}', values: 600x30}
+      - {series: 'fedjob_server_site_state{job_namespace="t", federated_job="j", site="a", state="Answered"}', values: 1x30}
+      - {series: 'fedjob_server_site_state{job_namespace="t", federated_job="j", site="b", state="Training"}', values: 1x30}
+    alert_rule_test:
+      - alertname: FedjobRoundLate
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: j, site: b}
+            exp_annotations:
+              summary: "Site b is still working on a round of job t/j that has used 90% of its time."
+              description: At the deadline, a job with a quorum closes the round without the site. Other jobs wait for it.
+      - {alertname: FedjobSiteSlow, eval_time: 10m, exp_alerts: []}
+      - {alertname: FedjobRoundLate, eval_time: 12m, exp_alerts: []}
+      - alertname: FedjobSiteSlow
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: j, site: b}
+            exp_annotations:
+              summary: "A round of job t/j is waiting for site b beyond its roundTimeoutSeconds."
+              description: If the site shows no progress for failurePolicy.quorumTimeoutSeconds, the job fails and can be resumed.
+
+  - name: a site crashes three times within minutes, before the first round ends
+    interval: 1m
+    input_series:
+      - {series: 'fedjob_job_site_restarts{job_namespace="t", federated_job="j", site="c"}', values: 0 1 2 3 3}
+    alert_rule_test:
+      - {alertname: FedjobSiteRestarts, eval_time: 2m, exp_alerts: []}
+      - alertname: FedjobSiteRestarts
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: j, site: c}
+            exp_annotations:
+              summary: "The script of site c keeps crashing in job t/j."
+
+  - name: a site crashes once in every round of an hour, and one of another job three times in 180 rounds
+    interval: 5m
+    input_series:
+      - {series: 'fedjob_job_site_restarts{job_namespace="t", federated_job="j", site="c"}', values: 0x11 1x11 2x11 3x11}
+      - {series: 'fedjob_job_site_restarts{job_namespace="t", federated_job="j", site="a"}', values: 0x47}
+      - {series: 'fedjob_job_round{job_namespace="t", federated_job="j"}', values: 0x11 1x11 2x11 3x11}
+      - {series: 'fedjob_job_site_restarts{job_namespace="t", federated_job="k", site="c"}', values: 0x11 1x11 2x11 3x11}
+      - {series: 'fedjob_job_round{job_namespace="t", federated_job="k"}', values: 0+5x47}
+    alert_rule_test:
+      - {alertname: FedjobSiteRestarts, eval_time: 175m, exp_alerts: []}
+      - alertname: FedjobSiteRestarts
+        eval_time: 180m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: t, job_namespace: t, federated_job: j, site: c}
+            exp_annotations:
+              summary: "The script of site c keeps crashing in job t/j."

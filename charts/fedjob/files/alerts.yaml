@@ -144,23 +144,40 @@ groups:
         annotations:
           summary: The server of job {{ $labels.job_namespace }}/{{ $labels.federated_job }} restarted {{ $value }} times in 30 minutes.
       - alert: FedjobWaitsForSites
+        # max_over_time bridges the retries of a script that connects and fails again. A wait for room is no fault.
         expr: |
-          max by (job_namespace, federated_job) (fedjob_job_condition{type="QuorumReached", reason="WaitingForSites"}) == 1
-            and on (job_namespace, federated_job) fedjob_job_condition{type="ServerReady", reason=~"Ready|NoSiteYet"} == 1
-            unless on (job_namespace, federated_job) fedjob_job_condition{type="SitesAvailable", status="False"} == 1
-            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason=~"WaitingForTurn|Finished"} == 1
+          max by (job_namespace, federated_job, site) (max_over_time(fedjob_job_site_awaited{reason!="RoundOverdue"}[3m])) == 1
+            unless on (job_namespace, federated_job) max_over_time(fedjob_job_condition{type="SitesAvailable", status="False"}[3m]) == 1
         for: 15m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
-          summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} is waiting for sites.
+          summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} is waiting for site {{ $labels.site }}.
       - alert: FedjobSiteOut
         expr: |
-          max by (job_namespace, federated_job, reason) (fedjob_job_condition{type="Degraded", status="True"}) == 1
-            unless on (job_namespace, federated_job) fedjob_job_condition{type="Admitted", reason="Finished"} == 1
+          max by (job_namespace, federated_job, site) (fedjob_job_site_absent)
+            * on (job_namespace, federated_job) group_left (reason) topk by (job_namespace, federated_job)
+              (1, fedjob_job_condition{type="Degraded", status="True"})
         for: 5m
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
-          summary: "A site is not participating in job {{ $labels.job_namespace }}/{{ $labels.federated_job }}: {{ $labels.reason }}."
+          summary: "Site {{ $labels.site }} is not participating in job {{ $labels.job_namespace }}/{{ $labels.federated_job }}: {{ $labels.reason }}."
+      - alert: FedjobSiteRestarts
+        # Three times in half an hour; or, for long rounds, three times in a day and in at least every other round.
+        expr: |
+          max by (job_namespace, federated_job, site) (fedjob_job_site_restarts - min_over_time(fedjob_job_site_restarts[30m])) > 2
+            or (
+              max by (job_namespace, federated_job, site) (fedjob_job_site_restarts - min_over_time(fedjob_job_site_restarts[1d])) > 2
+                >= on (job_namespace, federated_job) group_left ()
+              max by (job_namespace, federated_job) (fedjob_job_round - min_over_time(fedjob_job_round[1d])) / 2
+            )
+        labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
+        annotations:
+          summary: The script of site {{ $labels.site }} keeps crashing in job {{ $labels.job_namespace }}/{{ $labels.federated_job }}.
+      - alert: FedjobResultLacksSite
+        expr: max by (job_namespace, federated_job, site) (fedjob_job_site_missing) == 1
+        labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
+        annotations:
+          summary: Job {{ $labels.job_namespace }}/{{ $labels.federated_job }} is complete, but its result lacks site {{ $labels.site }}.
       - alert: FedjobSiteDisconnected
         expr: |
           max by (job_namespace, federated_job, site) (fedjob_server_site_connected) == 0
@@ -171,13 +188,23 @@ groups:
           summary: Site {{ $labels.site }} is not connected to the server of job {{ $labels.job_namespace }}/{{ $labels.federated_job }}.
       - alert: FedjobRoundLate
         expr: |
-          max by (job_namespace, federated_job)
-            (fedjob_server_round_elapsed_seconds / fedjob_server_round_timeout_seconds) > 0.9
+          max by (job_namespace, federated_job, site) (fedjob_server_site_state{state=~"Downloading|Training|Uploading"}) == 1
+            and on (job_namespace, federated_job) fedjob_server_round_elapsed_seconds / fedjob_server_round_timeout_seconds > 0.9 <= 1
             and on (job_namespace, federated_job) fedjob_server_state{state="Running"} == 1
         labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
         annotations:
-          summary: The round of job {{ $labels.job_namespace }}/{{ $labels.federated_job }} has used 90% of its time.
-          description: At the deadline, the round closes without the missing sites. See which sites are still Training or Uploading.
+          summary: Site {{ $labels.site }} is still working on a round of job {{ $labels.job_namespace }}/{{ $labels.federated_job }} that has used 90% of its time.
+          description: At the deadline, a job with a quorum closes the round without the site. Other jobs wait for it.
+      - alert: FedjobSiteSlow
+        expr: |
+          max by (job_namespace, federated_job, site) (fedjob_server_site_state{state=~"Downloading|Training|Uploading"}) == 1
+            and on (job_namespace, federated_job) fedjob_server_round_elapsed_seconds / fedjob_server_round_timeout_seconds > 1
+            and on (job_namespace, federated_job) fedjob_server_state{state="Running"} == 1
+        for: 1m
+        labels: {severity: warning, namespace: "{{ $labels.job_namespace }}"}
+        annotations:
+          summary: A round of job {{ $labels.job_namespace }}/{{ $labels.federated_job }} is waiting for site {{ $labels.site }} beyond its roundTimeoutSeconds.
+          description: If the site shows no progress for failurePolicy.quorumTimeoutSeconds, the job fails and can be resumed.
       - alert: FedjobUpdatesRefused
         expr: |
           max by (job_namespace, federated_job, site, result)

@@ -23,6 +23,7 @@ from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.workflows import read_rounds
 
 from .. import names
+from ..resources.awaited import find_wait
 from ..resources.observed import Certificate, Raw, condition
 from ..resources.trust import PHASES, Authorities
 
@@ -150,7 +151,7 @@ class JobCollector(Collector):
         self._ends = ends
 
     def collect(self) -> Iterator[Metric]:
-        """Yield the series. Ten minutes after a job ends, only `fedjob_jobs` counts it; its failure shows for a day."""
+        """Yield the series. Ten minutes after a job ends, only `fedjob_jobs` counts it; a bad end shows for a day."""
         jobs = list(self._store.raws(names.FEDERATED_JOB.name))
         yield self._objects()
         yield _jobs(jobs)
@@ -168,6 +169,9 @@ class JobCollector(Collector):
         yield _conditions(jobs, now)
         yield _job_sites(live)
         yield _site_restarts(live)
+        yield _awaited_sites(live)
+        yield _absent_sites(live)
+        yield _missing_sites(raw for raw in jobs if _recent(raw, now, _FAILED_FOR))
         yield from self._usage(live, now)
         yield self._sites()
         yield self._certificates()
@@ -270,6 +274,38 @@ def _site_restarts(jobs: Iterable[Raw]) -> Metric:
         for site in (raw.get("status") or {}).get("sites") or ():
             whose = [raw["metadata"]["namespace"], raw["metadata"]["name"], site["name"]]
             family.add_metric(whose, float(site.get("restarts") or 0))
+    return family
+
+
+def _awaited_sites(jobs: Iterable[Raw]) -> Metric:
+    labels = ["job_namespace", "federated_job", "site", "reason"]
+    family = GaugeMetricFamily("fedjob_job_site_awaited", "1 for a site that the job waits for.", labels=labels)
+    for raw in jobs:
+        wait = find_wait(raw)
+        for site, reason in wait.sites.items() if wait else ():
+            family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site, reason], 1)
+    return family
+
+
+def _absent_sites(jobs: Iterable[Raw]) -> Metric:
+    labels = ["job_namespace", "federated_job", "site"]
+    meaning = "1 for a site that takes no part in the rounds of an unfinished job."
+    family = GaugeMetricFamily("fedjob_job_site_absent", meaning, labels=labels)
+    for raw in jobs:
+        status = raw.get("status") or {}
+        for site in status.get("sites") or ():
+            if "absentSince" in site and "completionTime" not in status:
+                family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site["name"]], 1)
+    return family
+
+
+def _missing_sites(jobs: Iterable[Raw]) -> Metric:
+    labels = ["job_namespace", "federated_job", "site"]
+    meaning = "1 for a site that the result of a complete job lacks, in some or all rounds."
+    family = GaugeMetricFamily("fedjob_job_site_missing", meaning, labels=labels)
+    for raw in jobs:
+        for site in (raw.get("status") or {}).get("missingSites") or ():
+            family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site], 1)
     return family
 
 

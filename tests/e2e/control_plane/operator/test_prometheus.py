@@ -31,6 +31,8 @@ pytestmark = pytest.mark.measure("C3")
 OF_A_SITE = {"fedjob_hub_connected", "fedjob_hub_connection_info"}
 # Clients of a local run keep no totals; tests/e2e/nodes/test_remote_sites.py reads them in a SiteJob.
 OF_A_POD = {"fedjob_client_job_rounds_total", "fedjob_client_job_bytes_total"}
+# A healthy job has none of these; tests/unit/operator/telemetry has them.
+OF_A_FAULT = {"fedjob_job_site_awaited", "fedjob_job_site_absent", "fedjob_job_site_missing"}
 REMOTE_PANELS = ("Sites in other clusters", "Time since last contact")
 
 # In the second round, b sends NaN. In the third of four, b waits while a file exists.
@@ -109,7 +111,7 @@ def test_prometheus_receives_every_metric_family(
         of_the_operator(watching, job.namespace, until)
         of_the_run(watching, read_history(run_folder / "history.jsonl"), until)
         page = set(re.findall(r"^\| `(fedjob_[a-z_]+)`", (ROOT / "docs" / "reference/metrics.md").read_text(), re.M))
-        page -= OF_A_SITE | OF_A_POD
+        page -= OF_A_SITE | OF_A_POD | OF_A_FAULT
         told = watching.known()
         missing = {name for name in page if name not in told and name.removesuffix("_total") not in told}  # by format
         measured(

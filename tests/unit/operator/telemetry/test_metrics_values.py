@@ -11,7 +11,7 @@ from typing import Any
 from fedjob import __version__
 from fedjob_operator import names
 from fedjob_operator.kube.cache import Store
-from fedjob_operator.resources.observed import Certificate
+from fedjob_operator.resources.observed import Certificate, stamp
 from fedjob_operator.resources.trust import Authorities, Life
 from fedjob_operator.telemetry.metrics import Metrics, QueueGauges
 
@@ -27,7 +27,7 @@ def put(store: Store, kind: names.Kind, name: str, spec: dict[str, Any], status:
 
 
 def a_cluster() -> Store:
-    """Return a store with two jobs, one of them not reconciled yet, and two sites."""
+    """Return a store with four jobs, one of them not reconciled yet, and two sites."""
     store = Store()
     status = {
         "state": "Training", "attempt": 2, "server": {"restarts": 3}, "progress": {"completedRounds": 4},
@@ -36,6 +36,17 @@ def a_cluster() -> Store:
     }  # fmt: skip
     put(store, names.FEDERATED_JOB, "digits", {"sites": [], "workflow": {"rounds": 9}}, status)
     put(store, names.FEDERATED_JOB, "other", {"sites": [], "workflow": {"rounds": 1}})
+    reasons = {"Admitted": "WaitingForDecisions", "QuorumReached": "WaitingForSites"}
+    waiting = {
+        "conditions": [{"type": kind, "status": "False", "reason": reason} for kind, reason in reasons.items()],
+        "sites": [{"name": "a", "state": "Waiting", "reason": "NeedsApproval", "absentSince": stamp(NOW)}],
+    }
+    put(store, names.FEDERATED_JOB, "waits", {"sites": [], "workflow": {"rounds": 1}}, waiting)
+    ended = {
+        "state": "Complete", "completionTime": stamp(NOW - timedelta(hours=1)), "missingSites": ["b"],
+        "conditions": [{"type": "Complete", "status": "True", "reason": "RoundsCompleted"}],
+    }  # fmt: skip
+    put(store, names.FEDERATED_JOB, "partial", {"sites": [], "workflow": {"rounds": 1}}, ended)
     put(store, names.FEDERATED_SITE, "a", {"approved": True})
     put(store, names.FEDERATED_SITE, "b", {})
     for name, who, days in (("s1", "server", 3), ("s2", "server", 2), ("c1", "site/a", 1), ("c2", "site/b", 4)):
@@ -102,17 +113,20 @@ EXPECTED: dict[str, dict[str, float]] = {
     "fedjob_event_loop_lag_seconds_count": {"": 1},
     "fedjob_authority_rotation": {"Stable": 0, "Introduced": 1, "Signing": 0},
     "fedjob_authority_rotation_awaited_certificates": {"": 14},
-    "fedjob_store_objects": {"FederatedJob": 2, "FederatedSite": 2},
-    "fedjob_jobs": {"n Training": 1, "n New": 1},
+    "fedjob_store_objects": {"FederatedJob": 4, "FederatedSite": 2},
+    "fedjob_jobs": {"n Training": 1, "n New": 2, "n Complete": 1},
     "fedjob_job_round": {"digits n": 4},
-    "fedjob_job_rounds_target": {"digits n": 9, "other n": 1},
+    "fedjob_job_rounds_target": {"digits n": 9, "other n": 1, "waits n": 1},
     "fedjob_job_server_restarts": {"digits n": 3},
     "fedjob_job_attempt": {"digits n": 2},
-    "fedjob_job_condition": {"digits n NotFinished False Failed": 1},
+    "fedjob_job_condition": {"digits n NotFinished False Failed": 1, "waits n WaitingForDecisions False Admitted": 1, "waits n WaitingForSites False QuorumReached": 1},
     "fedjob_job_site_cpu_seconds": {"digits n a": 60},
     "fedjob_job_site_gpu_seconds": {"digits n a": 7},
-    "fedjob_job_sites": {"digits n Running": 2, "digits n Failed": 1},
-    "fedjob_job_site_restarts": {"digits n a": 0, "digits n b": 0, "digits n c": 5},
+    "fedjob_job_sites": {"digits n Running": 2, "digits n Failed": 1, "waits n Waiting": 1},
+    "fedjob_job_site_restarts": {"digits n a": 0, "digits n b": 0, "digits n c": 5, "waits n a": 0},
+    "fedjob_job_site_awaited": {"waits n NeedsApproval a": 1},
+    "fedjob_job_site_absent": {"waits n a": 1},
+    "fedjob_job_site_missing": {"partial n b": 1},
     "fedjob_site_approved": {"a": 1, "b": 0},
     "fedjob_certificate_not_after_timestamp_seconds": {
         "authority": 15, "hub": 16,
