@@ -2941,6 +2941,10 @@ spec:
                   maxLength: 63
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 x-kubernetes-list-type: atomic
+              announced:
+                description: The last end or wait of the job that the webhook of its namespace has been told of.
+                type: string
+                maxLength: 64
               siteSummary:
                 description: Number of sites by state.
                 type: object

@@ -280,8 +280,9 @@ console:
   # Additional environment variables, such as HTTPS_PROXY for the provider, with NO_PROXY for the API server.
   extraEnv: []
 
-# Hosts (HOST or HOST:PORT) to which the operator may post for the webhooks of sites in this cluster. Another port than 443,
-# or `networkPolicy.apiServerCIDRs`, needs `networkPolicy.extraEgress`. For a proxy, set FEDJOB_WEBHOOK_PROXY_URL in `extraEnv`.
+# Hosts (HOST or HOST:PORT) to which the operator may post for the webhooks of teams and sites in this cluster. Another port
+# than 443, or `networkPolicy.apiServerCIDRs`, needs `networkPolicy.extraEgress`.
+# For a proxy, set FEDJOB_WEBHOOK_PROXY_URL in `extraEnv`.
 webhookHosts: [hooks.slack.com]
 
 # Store the records of each job as a JobReport, which the role view can read. It has each site's scores and logged

@@ -19,6 +19,7 @@ from .ca.transit import RETRY_SECONDS, KmsError, Transit
 from .controllers.federatedjob import decide as federatedjob
 from .controllers.federatedsite.status import Hub, placed, remote_site_status, site_status
 from .engine.controller import Controller, Controllers
+from .engine.job_announcements import JobAnnouncements
 from .engine.orphans import Orphans
 from .hub_api.catalogs import Catalogs
 from .hub_api.enrolment import EnrolmentApi
@@ -97,6 +98,7 @@ def program(replica: Replica, ports: Ports) -> Program:
             rotation.turn_for_ever,
             lambda: orphans.follow(sites.sent_namespaces, sites.wake_all),
             catalogs.follow,
+            JobAnnouncements(replica.cluster, store, settings, metrics).follow,
         ),
         statuses=Statuses(registry, sites, replica.records.ledgers).changed,
         series=partial(site_series, store, sites),

@@ -61,6 +61,7 @@ API_VERSION: Final = f"{GROUP}/v1alpha1"
 FIELD_MANAGER: Final = f"{GROUP}/operator"  # of children, and of the status fields that the operator sets
 PROGRESS_MANAGER: Final = f"{GROUP}/progress"  # of the status fields that a job's server reports
 RECORD_MANAGER: Final = f"{GROUP}/record"  # of the record of a job on its claim
+WEBHOOK_MANAGER: Final = f"{GROUP}/webhook"  # of status.announced of a job
 PEER_KEY_MANAGER: Final = f"{GROUP}/peer-key"  # of the entries of a client's Secret that outlast its certificate
 
 MANAGED_BY: Final = "app.kubernetes.io/managed-by"

@@ -134,7 +134,7 @@ def _add_link(add: Callable[..., object]) -> None:
     add(
         "--webhook-hosts",
         default=",".join(Settings.webhook_hosts),
-        help="HOST[:PORT] that the webhooks of sites in the hub's cluster may have, separated by commas",
+        help="HOST[:PORT] that the webhooks of teams and of sites in the hub's cluster may have, separated by commas",
     )
     add(
         "--webhook-proxy-url",

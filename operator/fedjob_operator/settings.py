@@ -123,7 +123,7 @@ class Settings:
     site_chart: the chart that such sites install, for their invitations.
     join_code_file: at such a site, the join code. proxy_url: of the HTTP proxy through which it reaches the hub.
     proxy_secret: name of the Secret that has this URL under the key url, if it has a password.
-    webhook_hosts: those that the webhooks of sites in the hub's cluster may have. webhook_proxy_url: the way to them.
+    webhook_hosts: those that webhooks in the hub's cluster may have. webhook_proxy_url: the way to them.
     secret_folders: on a machine, the folder of each of the site's own Secrets.
     unknown_job_seconds: how long a job continues that the hub does not know, perhaps because it was restored.
     hub_cidrs: addresses of the hub or the proxy, to which the pods of jobs may connect; empty for any.

@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Generic, Protocol, TypeVar
 
 from fedjob.api.limits import WEBHOOK_MESSAGES
 from fedjob.api.v1alpha1.policy import MOST_ANNOUNCED, Webhook
@@ -41,18 +42,33 @@ _LONGEST_PAUSE_SECONDS = 900.0
 _BURST = 5
 
 
-class Outbox:
-    """Decides when a site's next message is due. announced: the requests that need none. clock: monotonic seconds."""
+class Item(Protocol):
+    """Something to announce."""
+
+    @property
+    def request(self) -> str:
+        """What it is about. Items that share this are announced once."""
+
+    @property
+    def is_judged(self) -> bool:
+        """Whether it is settled enough to be announced."""
+
+
+T = TypeVar("T", bound=Item)
+
+
+class Outbox(Generic[T]):
+    """Decides when a webhook's next message is due. announced: the requests that need none. clock: monotonic seconds."""
 
     def __init__(self, announced: Iterable[str], clock: Callable[[], float] = time.monotonic) -> None:
         self.announced = set(announced)
         self._clock = clock
         self._rate = Rate(WEBHOOK_MESSAGES.value / 3600, _BURST, clock)
-        self._arrivals: dict[WaitingJob, float] = {}
+        self._arrivals: dict[T, float] = {}
         self._pause_seconds = 0.0
         self._retry_at = 0.0
 
-    def take_due(self, waiting: list[WaitingJob]) -> list[WaitingJob]:
+    def take_due(self, waiting: list[T]) -> list[T]:
         """Return those of all waiting jobs that are to be announced now."""
         now = self._clock()
         self.announced &= {job.request for job in waiting}
@@ -64,7 +80,7 @@ class Outbox:
         is_gathered = now >= min(max(times) + _QUIET_SECONDS, min(times) + _GATHER_SECONDS)
         return new if is_gathered and self._rate.take() else []
 
-    def note_delivery(self, jobs: Iterable[WaitingJob]) -> None:
+    def note_delivery(self, jobs: Iterable[T]) -> None:
         """Note that a message has been delivered."""
         self.announced |= {job.request for job in jobs}
         self.end_back_off()
@@ -86,7 +102,7 @@ class _Site:
 
     namespace: str
     webhook: Webhook
-    outbox: Outbox
+    outbox: Outbox[WaitingJob]
     state: State
     target: Target | None = None
     read_at: float = 0.0
@@ -147,7 +163,7 @@ class Announcements:
         if webhook.secret is None:
             self._sites.pop(namespace, None)
             return
-        outbox = Outbox((raw.get("status") or {}).get("announced") or ())
+        outbox = Outbox[WaitingJob]((raw.get("status") or {}).get("announced") or ())
         site = self._sites.setdefault(namespace, _Site(namespace, webhook, outbox, present(raw, _CONDITION)))
         if site.webhook != webhook:
             site.webhook = webhook

@@ -1,4 +1,4 @@
-"""Requests to a site's webhook. Its URL is a credential, so no error quotes it, a library's message or a response."""
+"""Requests to a webhook. Its URL is a credential, so no error quotes it, a library's message or a response."""
 
 from __future__ import annotations
 
@@ -31,6 +31,10 @@ class WebhookError(Exception):
     """A webhook is invalid, or has not accepted a message."""
 
 
+class MissingSecretError(WebhookError):
+    """The Secret of a webhook does not exist."""
+
+
 @dataclass(frozen=True)
 class Target:
     """Where messages go. authorities: further CAs, in PEM."""
@@ -43,13 +47,16 @@ class Target:
 async def find_target(cluster: Cluster, settings: Settings, namespace: str, webhook: Webhook) -> Target:
     """Return the target in a webhook's Secret. Raises WebhookError and ApiError."""
     assert webhook.secret is not None
+    missing = f"found no Secret {webhook.secret} with the key {_URL_KEY}; create it"
     if (folder := settings.secret_folders.get(webhook.secret)) is not None:
         content = await asyncio.to_thread(_read_folder, folder)
     else:
-        secret = await cluster.get(names.SECRET, namespace, webhook.secret) or {}
+        secret = await cluster.get(names.SECRET, namespace, webhook.secret)
+        if secret is None:
+            raise MissingSecretError(missing)
         content = {key: base64.b64decode(value) for key, value in (secret.get("data") or {}).items()}
     if _URL_KEY not in content:
-        raise WebhookError(f"found no Secret {webhook.secret} with the key {_URL_KEY}; create it")
+        raise WebhookError(missing)
     url = _URL.fullmatch(_decode(content[_URL_KEY]))
     if url is None:
         raise WebhookError(f"the key {_URL_KEY} of the Secret {webhook.secret} is not of the form https://HOST/PATH")
@@ -107,8 +114,8 @@ def _explain(error: Exception) -> str:
         case aiohttp.ClientConnectorCertificateError():
             return f"cannot verify the webhook's certificate; add its CA to the Secret as {_CA_KEY}"
         case aiohttp.ClientHttpProxyError():
-            return f"the proxy answers with status {error.status}; allow the host there, or set webhook.direct"
+            return f"the proxy answers with status {error.status}; allow the host there, or set a site's webhook.direct"
         case aiohttp.ClientProxyConnectionError():
-            return "cannot connect to the proxy; check its URL, or set webhook.direct"
+            return "cannot connect to the proxy; check its URL, or set a site's webhook.direct"
         case _:
             return f"cannot reach the webhook ({type(error).__name__}); check its host, firewalls and NetworkPolicies"

@@ -3,32 +3,17 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from fedjob.api.limits import WEBHOOK_LINES
 from fedjob.base.text.formatting import plural
-from fedjob.base.text.sanitize import one_line
 from fedjob.trust.approvals.stored import StoredJob
 
 from ... import names
 from ...resources.observed import Raw
-
-_QUOTED_BYTES = 160
-# Both expand <…> even in code, where only Slack decodes entities. So these become characters that look alike.
-_INERT = str.maketrans({
-    "`": "'",
-    "<": "\N{FULLWIDTH LESS-THAN SIGN}",
-    ">": "\N{FULLWIDTH GREATER-THAN SIGN}",
-    "&": "\N{FULLWIDTH AMPERSAND}",
-    "@": "\N{FULLWIDTH COMMERCIAL AT}",
-    "\\": "\N{FULLWIDTH REVERSE SOLIDUS}",
-})  # fmt: skip
-# Slack links URLs and bare domains in code too.
-_DOMAIN_DOT = re.compile(r"\.(?=[^\W\d])")
-_SCHEME_COLON = re.compile(r":(?=\S)")
+from ..common.chat import quote
 
 
 @dataclass(frozen=True)
@@ -86,15 +71,7 @@ def write_message(jobs: Sequence[WaitingJob], console_url: str, command: str) ->
 
 def _describe_request(jobs: Sequence[WaitingJob], inbox: str) -> str:
     first = jobs[0]
-    title = f"{_quote(first.title)}, " if first.title.strip() else ""
+    title = f"{quote(first.title)}, " if first.title.strip() else ""
     others = f" and {len(jobs) - 1} more" if len(jobs) > 1 else ""
     link = f": {inbox}/{first.site_job}" if inbox else ""
-    return f"• {title}job {_quote(first.origin)}{others}{link}"
-
-
-def _quote(text: str) -> str:
-    """Return the hub's words as inline code, which they cannot end, and in which nothing is a mention or a link."""
-    text = one_line(text.strip(), _QUOTED_BYTES).translate(_INERT)
-    text = _DOMAIN_DOT.sub("\N{ONE DOT LEADER}", text)
-    text = _SCHEME_COLON.sub("\N{RATIO}", text)
-    return f"`{text}`"
+    return f"• {title}job {quote(first.origin)}{others}{link}"

@@ -22,20 +22,28 @@ CATALOG_RATE: Final = Limit(
     "Further updates wait",
 )
 
-_WEBHOOKS: Final = "Webhook of a site"
+_WEBHOOKS: Final = "Webhooks"
 WEBHOOK_MESSAGES: Final = Limit(
     _WEBHOOKS,
     "Messages per hour, in bursts of five",
     30,
     "messages",
-    "A hub can assign jobs at will",
-    "The next message lists the requests that have arrived since",
+    "A hub can assign jobs at will, and a team can submit them",
+    "The next message lists the requests or jobs that have arrived since",
 )
 WEBHOOK_LINES: Final = Limit(
     _WEBHOOKS,
-    "Requests that one message lists",
+    "Requests that one message to a site lists",
     5,
     "requests",
+    "Chat servers split or truncate long messages",
+    "The message counts the others",
+)
+WEBHOOK_JOBS: Final = Limit(
+    _WEBHOOKS,
+    "Jobs that one message to a team lists",
+    10,
+    "jobs",
     "Chat servers split or truncate long messages",
     "The message counts the others",
 )

@@ -425,6 +425,12 @@ class JobStatus(Status):
         max_length=256,
         description="Sites that the result of a complete job lacks, in some or all rounds. Unset if there are none.",
     )
+    announced: str | None = Field(
+        default=None,
+        max_length=64,
+        title="text",
+        description="The last end or wait of the job that the webhook of its namespace has been told of.",
+    )
     site_summary: SiteSummary | None = Field(default=None, description="Number of sites by state.")
     sites: tuple[SiteState, ...] | None = Field(
         default=None, strict=False, max_length=256, description="State of each site of the job."

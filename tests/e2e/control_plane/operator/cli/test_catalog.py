@@ -1,4 +1,4 @@
-"""Catalogs and webhooks of a site in the hub's cluster, and of one in another cluster."""
+"""Catalogs and webhooks of a site in the hub's cluster, and of one in another cluster; a team's webhook."""
 
 # ruff: noqa: F811 - fixtures
 import json
@@ -9,6 +9,7 @@ import yaml
 
 from e2e.control_plane.operator.conftest import RBAC, ROOT, SYSTEM, sites_of
 from e2e.control_plane.operator.test_acceptance import MANUAL, accepted, decide, say
+from e2e.control_plane.operator.test_jobs import COMPLETE
 from e2e.control_plane.operator.test_remote_sites import hub, joined, new_site, site, site_plane  # noqa: F401
 from fedjob.cluster import connect
 from fedjob_operator import names
@@ -139,6 +140,36 @@ def test_a_hanging_webhook_delays_nothing_and_a_restart_repeats_nothing(admin, s
     wait_for_webhook(admin, namespace, "InvalidWebhook")
     decide(admin, namespace, webhook=None)
     wait_for_webhook(admin, namespace, "")
+
+
+def test_a_team_is_told_of_each_end_once_at_a_host_that_the_hub_allows(
+    admin, start_operator, submit, kubelet, namespace, chat
+):
+    def complete(name):
+        job = submit(name)
+        kubelet.end(kubelet.run(names.SERVER, 1)[0], 0, COMPLETE)
+        job.wait("Complete", "True", "RoundsCompleted")
+        return job
+
+    def find_complaints():
+        return [event["message"] for event in admin.list(names.EVENT, namespace) if event["reason"] == "WebhookFailed"]
+
+    admin.create(names.SECRET, namespace, "fedjob-webhook", stringData=chat.secret)
+    operator = start_operator()
+    first = complete("first")
+    assert "add it to webhookHosts" in until("a complaint", find_complaints)[0]
+    assert chat.requests == 0
+    assert chats.TOKEN not in operator.log.read_text() + str(find_complaints())
+
+    operator.stop()
+    operator = start_operator(f"--webhook-hosts={chat.host}")
+    until("the record of the first message", lambda: "announced" in first.status)
+
+    operator.stop()
+    start_operator(f"--webhook-hosts={chat.host}")
+    second = complete("second")
+    until("the record of the second message", lambda: "announced" in second.status)
+    assert chat.messages == [f"fedjob: job `{namespace}/{name}` is complete" for name in ("first", "second")]
 
 
 @pytest.mark.nightly
