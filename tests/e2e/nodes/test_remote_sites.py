@@ -140,7 +140,7 @@ def test_the_log_of_a_far_script_is_shown_while_it_hangs_after_a_withdrawal_and_
 ) -> None:
     document = remote_site.steady("far-log", (LOCAL[0], FAR), 1)
     document["spec"]["trainer"]["files"]["train.py"] = _STUCK
-    document["spec"]["failurePolicy"] = {"siteRestarts": 1}
+    document["spec"]["failurePolicy"] = {"siteRestarts": 1, "onQuorumLost": "Fail"}
 
     def logs(options: str = f"--site {FAR}") -> str:
         return far.paste(far.hub, tmp_path, f"fedjob logs far-log -n {TEAM} {options} 2>&1 || true")
@@ -466,6 +466,7 @@ def test_a_site_refuses_a_key_that_the_hub_has_swapped(far: RemoteSite) -> None:
     far.hub.admin.delete(SECRET, TEAM, SITE_KEY_SECRET)
     swapped = until("another key", lambda: (now := pins_of(far)) != pinned and now)[0]["fingerprint"]
     document = swarm.job("swapped-swarm", (near, FAR), type="Swarm", options={"peers": "Relay"})
+    document["spec"]["failurePolicy"] = {"onQuorumLost": "Fail"}
     site_values = {"policy": {"peers": {"keys": pinned}, "limits": {"exchange": {"lastWords": "Full"}}}}
     with far.having(site_values), swarm.submitted(far.hub, document) as job, swarm.searched(job) as search:
         warning = until("the refusal", lambda: warnings_of(job).get("MessageRejected"), 120.0)

@@ -95,7 +95,7 @@ def write_job(folder, *, joined=False, bug=False, rounds=ROUNDS):
     job["spec"] |= yaml.safe_load(more)["spec"] if joined else {}
     job["spec"]["workflow"]["rounds"] = rounds
     job["spec"]["model"]["exchange"] = {"losslessDeltas": "Never"}  # the test counts bytes
-    job["spec"]["failurePolicy"] = {"siteRestarts": 0}
+    job["spec"]["failurePolicy"] = {"siteRestarts": 0, "onQuorumLost": "Fail"}
     (folder / "job.yaml").write_text(yaml.safe_dump(job))
     (folder / "train.py").write_text(SCRIPT.replace("# BUG", BUG if bug else ""))
 

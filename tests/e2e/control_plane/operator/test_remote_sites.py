@@ -260,7 +260,7 @@ def test_a_site_whose_script_has_failed_runs_again_and_loses_the_job_when_it_is_
     training: TheJob, site: Site, kubelet: Kubelet, hub: Hub, namespace: str
 ) -> None:
     there = Kubelet(site.admin, site.namespace)
-    training.edit(failurePolicy={"siteRestarts": 0})
+    training.edit(failurePolicy={"siteRestarts": 0, "onQuorumLost": "Fail"})
     until("the new budget", lambda: site.site_jobs()[0]["spec"]["restarts"]["allowed"] == 0)
     for attempt in (1, 2):
         there.end(there.run(names.CLIENT, 1)[0], 3)

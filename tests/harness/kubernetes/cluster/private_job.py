@@ -73,7 +73,7 @@ def failing(name: str, examples: Mapping[str, int], *, broken: bool) -> dict[str
     made["spec"]["workflow"]["rounds"] = 4
     made["spec"]["trainer"]["files"]["train.py"] = f"BROKEN = {broken}\n{_FAILING}"
     made["spec"]["sites"] = [each | {"data": DATA["name"]} for each in made["spec"]["sites"]]
-    made["spec"] |= {"failurePolicy": {"siteRestarts": 0}, "cleanPodPolicy": "All"}
+    made["spec"] |= {"failurePolicy": {"siteRestarts": 0, "onQuorumLost": "Fail"}, "cleanPodPolicy": "All"}
     return made
 
 

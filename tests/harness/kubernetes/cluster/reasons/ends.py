@@ -19,7 +19,7 @@ from . import scripts
 from .case import SITES, Case, Told, applied, died, killed, policy, trains
 
 _FIRST, _SECOND = SITES
-_NO_RESTARTS: Raw = {"failurePolicy": {"siteRestarts": 0}}
+_NO_RESTARTS: Raw = {"failurePolicy": {"siteRestarts": 0, "onQuorumLost": "Fail"}}
 
 
 def _failed(reason: str) -> Told:
@@ -111,7 +111,8 @@ _FAILED = (
     ),
     Case(
         _failed("QuorumNotMet"), "a round without an answer", (_FIRST, "roundTimeoutSeconds"),
-        spec={"code": scripts.HOLDS_FIRST, "workflow": {"rounds": 2, "roundTimeoutSeconds": 5}}, act=_after(5, trains),
+        spec={"code": scripts.HOLDS_FIRST, "workflow": {"rounds": 2, "roundTimeoutSeconds": 5}, **_NO_RESTARTS},
+        act=_after(5, trains),
     ),
     Case(
         _failed("NoInitialModel"), "no site offers a model", (_FIRST,), spec={"code": scripts.OFFERS_NOTHING}, act=_ended,
