@@ -2484,6 +2484,36 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
+              neededSites:
+                description: 'Number of training sites that must take part: all of them, or the quorum.'
+                type: integer
+                format: int64
+                minimum: 0
+              outage:
+                description: The sites that the open round waits for. The condition Progressing reports an outage once a site names a fault, or
+                  after spec.failurePolicy.siteLostSeconds.
+                type: object
+                required:
+                - sites
+                - startTime
+                properties:
+                  sites:
+                    description: Names of the sites.
+                    type: array
+                    maxItems: 256
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    x-kubernetes-list-type: atomic
+                  startTime:
+                    description: 'Time from which no other site had work left. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
+                    type: string
+                    minLength: 20
+                    maxLength: 35
+                    pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                    format: date-time
               progress:
                 description: Progress of the job, as reported by its server.
                 type: object
@@ -2533,6 +2563,14 @@ spec:
                     maximum: 100
                   lastRoundTime:
                     description: 'Time at which the last completed round was first reported. Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
+                    type: string
+                    minLength: 20
+                    maxLength: 35
+                    pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                    format: date-time
+                  lastActivityTime:
+                    description: 'Time at which the report last changed. It is renewed every five minutes while a site works, or the job waits.
+                      Allowed: an RFC 3339 time, such as 2026-01-31T12:00:00Z.'
                     type: string
                     minLength: 20
                     maxLength: 35

@@ -101,8 +101,8 @@ server:
   # Default StorageClass of the servers' volumes. Empty: the cluster's default. Required on clusters without
   # a default, such as EKS.
   storageClassName: ""
-  # Seconds for which a job keeps its server and its other sites' pods while it waits for an approval, a suspended
-  # site or a site's queue. Its volume is kept, and the job continues when the wait ends.
+  # Seconds for which a job keeps its other sites' pods while it waits for a site. It also gives up its server if it
+  # waits for an approval, a suspended site or a queue. Its volume is kept, and the job continues when the wait ends.
   idleSeconds: 600
   # What a job may request for its server, and whose code may create an initial model on the hub. A job that
   # requests more waits with the reason ServerNotAllowed, whose message names the value to change here. In

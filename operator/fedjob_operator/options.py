@@ -96,7 +96,7 @@ def _parser() -> argparse.ArgumentParser:
         "--server-idle-seconds",
         type=float,
         default=600.0,
-        help="how long a job keeps its pods while it waits for an approval, a suspended site or a queue",
+        help="how long a job keeps its pods while it waits for a site, an approval or a queue",
     )
     add("--workers", type=int, default=8, help="concurrent reconciles")
     add("--lease-seconds", type=float, default=10.0, help="duration of the lease")

@@ -141,7 +141,7 @@ class Settings:
     bounds: limits for the servers of jobs. tracking: where they may send metrics.
     node_lost_seconds: how long a pod stays on a lost node before it is evicted.
     finish_grace_seconds: how long sites may keep running after a complete job.
-    server_idle_seconds: how long a job keeps its pods while it waits for people or a queue at a site.
+    server_idle_seconds: how long a job keeps its pods while it waits for a site, or for people or a queue there.
     submitter_policy: name of the admission policy that verifies the submitters of jobs, "" for none.
     containers: what the containers of scripts have, and what they cannot do.
     """

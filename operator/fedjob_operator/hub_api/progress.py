@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from fedjob.api.endings import SCRIPT_ENDED
@@ -21,7 +21,8 @@ from fedjob.telemetry.records import Contribution, FinalModel, PrivacyStatus, Pr
 from .. import names
 from ..controllers.federatedjob.delivery import has_begun
 from ..controllers.federatedjob.revocation import is_revoked
-from ..resources.observed import Raw, stamp
+from ..controllers.federatedjob.sites import WORKING
+from ..resources.observed import Raw, moment, stamp
 from ..resources.plan import Manifest
 
 MAX_BYTES = HUB_REPORT.value
@@ -32,6 +33,7 @@ _SITE = re.compile("[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _MAX_NAMED = 8  # sites of a warning
 _MAX_TEXT = 512
 _MAX_WHY = 256  # keeps a response about all sites within the size that a server accepts
+_HEARTBEAT = timedelta(minutes=5)
 _WORD = re.compile("[A-Za-z][A-Za-z0-9]{0,63}")
 _BLANK = re.compile(r"\s")
 
@@ -51,12 +53,24 @@ def manifest(job: Raw, report: Status, now: datetime) -> Manifest:
     }
     if report.model.digest:
         status["model"] = {"digest": report.model.digest, "size": report.model.size}
+    status["progress"]["lastActivityTime"] = _date_activity(job, status, now)
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.FEDERATED_JOB.name,
         "metadata": {part: job["metadata"][part] for part in ("namespace", "name", "uid", "resourceVersion")},
         "status": status,
     }
+
+
+def _date_activity(job: Raw, status: Raw, now: datetime) -> str:
+    """Return when the server was last known not to hang. status: the fields from its new report."""
+    before: Raw = job.get("status") or {}
+    known = moment((before.get("progress") or {}).get("lastActivityTime"))
+    if known is None or is_news(job, {"status": status}):
+        return stamp(now)
+    # A server that reports has its own deadlines for its sites, but none for itself.
+    waits_for_others = "waitingTime" in before or any(site["training"] in WORKING for site in status["sites"])
+    return stamp(now if waits_for_others and now - known >= _HEARTBEAT else known)
 
 
 def _describe_progress(report: Status, before: Raw, now: datetime) -> dict[str, Any]:
@@ -258,6 +272,8 @@ def is_news(job: Raw, wanted: Manifest) -> bool:
         return True
     progress = {key: value for key, value in (there.get("progress") or {}).items() if key != "etaSeconds"}
     said = {key: value for key, value in told["progress"].items() if key != "etaSeconds"}
+    if "lastActivityTime" not in said:  # it is yet to be decided
+        progress.pop("lastActivityTime", None)
     if told.get("model") != there.get("model"):
         return True
     return bool(progress != said or (there.get("metrics") or []) != told["metrics"])

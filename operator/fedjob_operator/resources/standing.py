@@ -52,6 +52,7 @@ class Placement:
 class Standing:
     """What other jobs need to know of a job.
 
+    quorum: the number of training sites that it needs.
     turn: the status of its condition SitesAvailable, "" without one. is_backing_off: by that condition's reason.
     """
 
@@ -122,7 +123,9 @@ def _can_run(placement: Placement) -> bool:
 def read_standing(job: Mapping[str, Any]) -> Standing:
     """Return the standing that a FederatedJob's status shows."""
     status = job.get("status") or {}
-    return describe_standing(job, int(status.get("quorum") or 0), status.get("sites") or ())
+    return describe_standing(
+        job, int(status.get("neededSites") or status.get("quorum") or 0), status.get("sites") or ()
+    )
 
 
 def describe_standing(job: Mapping[str, Any], quorum: int, entries: Iterable[Mapping[str, Any]]) -> Standing:

@@ -332,7 +332,7 @@ class World:
         theirs = {entry["name"]: entry for entry in old.get("sites") or ()}
         of_the_server = (
             "training", "trainingMessage", "trainingReason", "examples", "asked", "answered", "missed", "missedMessage",
-            "missedReason",
+            "missedReason", "bytesSent",
         )  # fmt: skip
         kept = {name: {k: v for k, v in entry.items() if k in of_the_server} for name, entry in theirs.items()}
         sites = [{**kept.get(entry["name"], {}), **entry} for entry in status.get("sites") or ()]

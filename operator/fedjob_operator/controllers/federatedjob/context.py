@@ -19,6 +19,7 @@ from ..common.diff import differing
 from . import continuation, volume
 from .manifests.server import ServerContext
 from .persisted import PersistedState
+from .sites import WORKING
 from .status import StatusInput, compose
 
 
@@ -71,6 +72,11 @@ class Context:
     def completed_rounds(self) -> int:
         """The number of completed rounds."""
         return int(self.progress.get("completedRounds") or 0)
+
+    @property
+    def working_sites(self) -> frozenset[str]:
+        """The sites that are at work on a task, by the server's last report."""
+        return frozenset(name for name, entry in self.known_sites.items() if entry.get("training") in WORKING)
 
     @property
     def round_seconds(self) -> float:

@@ -19,7 +19,7 @@ from fedjob.base.text.formatting import plural
 from ...resources.observed import Observed, Raw
 from ..common.conditions import FALSE, State
 from . import sites, volume
-from .persisted import PersistedState
+from .persisted import PersistedState, count_needed_sites
 from .sites import SiteView
 
 _UNKNOWN: Final = ("Unknown", "", "")
@@ -64,7 +64,7 @@ def noted(memory: PersistedState, spec: JobSpec, known: Mapping[str, Raw], serve
     if not is_pending(memory):
         return memory
     quorum = memory.quorum if memory.compatibility_version else spec.effective_quorum
-    return replace(memory, quorum=quorum, server_image=server_image)
+    return replace(memory, quorum=quorum, needed_sites=count_needed_sites(spec, quorum), server_image=server_image)
 
 
 def in_attempt(seen: Observed, attempt: int) -> Observed:
@@ -89,7 +89,7 @@ def objection(spec: JobSpec, failed: PersistedState, seen: Observed, hopeless: J
         limit = f"spec.activeDeadlineSeconds is {spec.active_deadline_seconds}"
         return f"{limit} and the job has run for {used} s; raise it by the time that the remaining rounds need"
     if hopeless is not None:
-        return f"{hopeless.message}; have these sites admitted, remove them from spec.sites, or lower the quorum"
+        return f"{hopeless.message}; have these sites admitted, remove them from spec.sites, or set a lower quorum"
     return ""
 
 

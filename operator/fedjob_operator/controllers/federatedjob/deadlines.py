@@ -6,7 +6,6 @@ The server enforces them too; the operator covers the servers that cannot.
 from __future__ import annotations
 
 from fedjob.api.result import JobResult
-from fedjob.api.v1alpha1.fields import MAX_SECONDS
 
 from ..common.conditions import TRUE, State
 from . import liveness
@@ -25,25 +24,27 @@ def find_failure(context: Context, memory: PersistedState, ready: State) -> JobR
         why = f"not running after {spec.start_seconds} s (spec.startDeadlineSeconds)"
         return JobResult("Failed", "StartDeadlineExceeded", why)
     limit = _seconds_to_finish(context)
-    if elapsed >= limit + _seconds_to_deliver(context):
+    if limit is not None and elapsed >= limit + _seconds_to_deliver(context):
         why = f"not finished after {limit} s (spec.startDeadlineSeconds + spec.activeDeadlineSeconds)"
         return JobResult("Failed", "DeadlineExceeded", why)
     return None
 
 
 def schedule_check(context: Context, memory: PersistedState) -> float | None:
-    """Return the seconds until the next deadline, None while the job waits for its sites and its clock is paused."""
+    """Return the seconds until the next deadline, None without one, and while a wait for sites pauses the clock."""
     if memory.waiting_since is not None:
         return None
     elapsed = memory.active_seconds(context.now)
     if memory.running_at is None and elapsed < context.spec.start_seconds:
         return context.spec.start_seconds - elapsed
-    return _seconds_to_finish(context) + _seconds_to_deliver(context) - elapsed
+    limit = _seconds_to_finish(context)
+    return None if limit is None else limit + _seconds_to_deliver(context) - elapsed
 
 
-def _seconds_to_finish(context: Context) -> int:
-    """Return the time that the job has from its start to its result."""
-    return context.spec.start_seconds + (context.spec.active_deadline_seconds or MAX_SECONDS)
+def _seconds_to_finish(context: Context) -> int | None:
+    """Return the time that the job has from its start to its result, None if its author sets no limit."""
+    active_seconds = context.spec.active_deadline_seconds
+    return None if active_seconds is None else context.spec.start_seconds + active_seconds
 
 
 def _seconds_to_deliver(context: Context) -> float:

@@ -83,7 +83,7 @@ def _is_blocked_by_faults(memory: PersistedState, views: Sequence[SiteView]) -> 
     if any(view.reason == "NeedsApproval" for view in views):
         return False
     remaining = [replace(view, out=True) if _has_fault(view) else view for view in views]
-    return sites.hopeless(memory.quorum, remaining) is not None
+    return sites.hopeless(memory.needed_sites, remaining) is not None
 
 
 def _has_fault(view: SiteView) -> bool:

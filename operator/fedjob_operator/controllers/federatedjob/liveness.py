@@ -1,12 +1,16 @@
 """Whether a ready server reports to the hub, and completes its rounds in time.  PURE
 
-A server that does not is shown in the condition Progressing. Only a deadline fails its job.
+A server that does not is shown in the condition Progressing. Its job fails only if it also shows no other activity: a
+round may take any time while its sites make progress, which the server judges.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
 from typing import Final
+
+from fedjob.api.result import JobResult
+from fedjob.base.text.formatting import seconds_text
 
 from ...resources.observed import moment
 from ..common.conditions import FALSE, TRUE, State
@@ -15,6 +19,7 @@ from .persisted import PersistedState
 
 REPORT_TIMEOUT_SECONDS: Final = 20.0  # a server reports every 5 s
 ROUND_SLACK_SECONDS: Final = 300.0  # for aggregation, the checkpoint and the report
+_HANG_REMEDY: Final = "longer than a round may take; if it is only slow, raise spec.workflow.roundTimeoutSeconds"
 
 
 def find_stall(context: Context, memory: PersistedState, ready: State) -> State | None:
@@ -29,17 +34,48 @@ def find_stall(context: Context, memory: PersistedState, ready: State) -> State 
     return None
 
 
-def schedule_check(context: Context, memory: PersistedState, ready: State) -> float | None:
-    """Return the seconds until a report or a round may be overdue, None if neither is awaited."""
-    if ready.status != TRUE:
+def find_hang(context: Context, memory: PersistedState, ready: State) -> JobResult | None:
+    """Return the failure of a job whose server has shown no activity for longer than a round may take."""
+    seconds_left = _seconds_until_hang(context, memory, ready)
+    if seconds_left is None or seconds_left > 0:
         return None
-    delays = []
-    if not has_reported(context, memory):
-        delays.append(REPORT_TIMEOUT_SECONDS)
-    seconds_left = _seconds_until_round_is_overdue(context, memory)
-    if seconds_left is not None and seconds_left > 0:
-        delays.append(seconds_left)
-    return min(delays, default=None)
+    limit = seconds_text(_limit_inactivity(context))
+    return JobResult("Failed", "ServerFailed", f"the server has shown no activity for {limit}, {_HANG_REMEDY}")
+
+
+def _seconds_until_hang(context: Context, memory: PersistedState, ready: State) -> float | None:
+    """Return the seconds until the server counts as hung, 0 or less once it does; None while it is not judged."""
+    job = context.seen.run(memory.server.run)
+    if job is None or memory.running_at is None or memory.waiting_since is not None:
+        return None
+    may_train_unseen = ready.status == TRUE and not has_reported(context, memory)
+    waits_for_disk = any(each["type"] == "DiskFull" for each in context.progress.get("conditions") or ())
+    active_at = moment(context.progress.get("lastActivityTime"))
+    if may_train_unseen or waits_for_disk or active_at is None:
+        return None
+    quiet_seconds = _count_seconds_since(context, active_at, job.started_at, _find_change(context, "ServerReady", TRUE))
+    # An operator that has been down sees old reports first, so the stall must have been shown for a while.
+    stalled_seconds = _count_seconds_since(context, _find_change(context, "Progressing", FALSE))
+    return max(_limit_inactivity(context) - quiet_seconds, ROUND_SLACK_SECONDS - stalled_seconds)
+
+
+def _limit_inactivity(context: Context) -> float:
+    delivery_seconds = context.spec.delivery_seconds if context.reported_state == "Complete" else 0
+    return context.round_seconds + delivery_seconds + 2 * ROUND_SLACK_SECONDS
+
+
+def _count_seconds_since(context: Context, *times: datetime | None) -> float:
+    """Return the seconds since the latest of the times that are known, 0 if none is."""
+    return (context.now - max(filter(None, times), default=context.now)).total_seconds()
+
+
+def schedule_check(context: Context, memory: PersistedState, ready: State) -> float | None:
+    """Return the seconds until a report, a round or any activity may be overdue, None if none is awaited."""
+    delays = [_seconds_until_hang(context, memory, ready)]
+    if ready.status == TRUE:
+        delays.append(_seconds_until_round_is_overdue(context, memory))
+        delays.append(None if has_reported(context, memory) else REPORT_TIMEOUT_SECONDS)
+    return min((seconds for seconds in delays if seconds is not None and seconds > 0), default=None)
 
 
 def has_reported(context: Context, memory: PersistedState) -> bool:
@@ -51,7 +87,7 @@ def has_reported(context: Context, memory: PersistedState) -> bool:
 
 def _is_report_overdue(context: Context) -> bool:
     """Return whether the server has been ready for long enough to have sent its first report."""
-    since = _find_ready_time(context)
+    since = _find_change(context, "ServerReady", TRUE)
     return since is not None and (context.now - since).total_seconds() >= REPORT_TIMEOUT_SECONDS
 
 
@@ -63,16 +99,17 @@ def _seconds_until_round_is_overdue(context: Context, memory: PersistedState) ->
     """
     if context.reported_state != "Running" or memory.waiting_since is not None:
         return None
-    times = (memory.running_at, moment(context.progress.get("lastRoundTime")), _find_ready_time(context))
-    latest = max((time for time in times if time is not None), default=context.now)
-    elapsed = (context.now - latest).total_seconds()
+    last_round_at = moment(context.progress.get("lastRoundTime"))
+    elapsed = _count_seconds_since(
+        context, memory.running_at, last_round_at, _find_change(context, "ServerReady", TRUE)
+    )
     return context.round_seconds - elapsed + ROUND_SLACK_SECONDS
 
 
-def _find_ready_time(context: Context) -> datetime | None:
-    """Return when the server became ready, None if the status does not show it as ready."""
+def _find_change(context: Context, kind: str, status: str) -> datetime | None:
+    """Return when a condition of the job got a status, None if it has another."""
     for condition in context.status.get("conditions") or ():
-        if condition["type"] == "ServerReady" and condition["status"] == TRUE:
+        if condition["type"] == kind and condition["status"] == status:
             return moment(condition["lastTransitionTime"])
     return None
 

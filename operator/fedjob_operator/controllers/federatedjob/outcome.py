@@ -6,28 +6,34 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from fedjob.api import FailurePolicy
+from fedjob.api.endings import ALL_SITES_HINT
 from fedjob.api.misfit import with_initial_model
 from fedjob.api.result import JobResult
 
 from ...resources.plan import Plan
 from ..common.conditions import FALSE, State
-from . import absences, deadlines, delivery, end, persisted, sites, volume
+from . import absences, deadlines, delivery, end, liveness, outages, persisted, sites, volume
 from .acceptance import ACCEPTED
 from .context import Context
+from .outages import Finding
 from .persisted import PersistedState
 from .server_run import ServerStep
 from .sites import SiteView
 from .status import StatusInput, compose
 
 
-def find(context: Context, memory: PersistedState, server: ServerStep, views: Sequence[SiteView]) -> JobResult | None:
+def find(
+    context: Context, memory: PersistedState, server: ServerStep, views: Sequence[SiteView], outage: Finding | None
+) -> JobResult | None:
     """Return the job's result, None if it continues. The first of several causes counts."""
     return (
         server.verdict
         or volume.failure(context.seen)
         or _find_failure_by_rule(context, memory, views)
         or _find_failure_by_departures(context, memory, server.ready, views)
+        or outages.find_failure(context, outage)
         or deadlines.find_failure(context, memory, server.ready)
+        or liveness.find_hang(context, memory, server.ready)
     )
 
 
@@ -42,7 +48,11 @@ def _find_failure_by_departures(
 ) -> JobResult | None:
     if absences.seconds_for_server_to_react(context, ready, views) is not None:
         return None  # the server judges first, as it alone knows which rounds are complete
-    return check_quorum(context, memory, views)
+    failure = check_quorum(context, memory, views)
+    has_other_sites = not all(view.out for view in sites.select_training(views))
+    if failure and failure.reason == "QuorumUnreachable" and context.spec.needs_every_site and has_other_sites:
+        return replace(failure, message=f"{failure.message}; {ALL_SITES_HINT}")
+    return failure
 
 
 def check_quorum(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> JobResult | None:
@@ -52,7 +62,7 @@ def check_quorum(context: Context, memory: PersistedState, views: Sequence[SiteV
         return None
     if _waits_despite_refusals(context.spec.failure_policy):
         views = [replace(view, out=False) if view.state == "Refused" else view for view in views]
-    return sites.hopeless(memory.quorum, views)
+    return sites.hopeless(memory.needed_sites, views)
 
 
 def _waits_despite_refusals(policy: FailurePolicy) -> bool:

@@ -41,12 +41,17 @@ def absences(views: Sequence[SiteView], *, over_sampled: bool) -> list[Absence]:
     """Return the absent sites. over_sampled: rounds close at the quorum, so a slow site may miss any of them."""
     found = []
     for view in views:
-        if view.out or (not view.connected and view.reason not in _UNDER_WAY):
+        if view.out or (not view.connected and not is_under_way(view)):
             found.append(Absence(view.name, view.reason, view.message))
         elif _silent(view.rounds, over_sampled=over_sampled):
             why = f"no result in the last {plural(view.rounds.missed, 'round')}: {view.rounds.why}"
             found.append(Absence(view.name, "RoundsMissed", why))
     return found
+
+
+def is_under_way(view: SiteView) -> bool:
+    """Return whether a site reports no obstacle: its script runs, starts or has ended."""
+    return view.reason in _UNDER_WAY
 
 
 def _silent(rounds: Participation, *, over_sampled: bool) -> bool:

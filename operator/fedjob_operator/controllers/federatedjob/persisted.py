@@ -17,6 +17,14 @@ from .server_run import NEVER_STARTED, Server, next_run
 
 
 @dataclass(frozen=True)
+class Outage:
+    """The sites that the open round waits for, and since when. `outages` has the rules."""
+
+    sites: tuple[str, ...]
+    since: datetime
+
+
+@dataclass(frozen=True)
 class PersistedState:
     """The persisted state of a job. Times are whole seconds, as in the status.
 
@@ -30,6 +38,7 @@ class PersistedState:
     of the hub changes neither a running job nor an approved assignment.
     storage_class: of the server's volume, which cannot change even if the installation's default does.
     quorum: the fewest results with which a round counts; 0 if the spec is invalid.
+    needed_sites: the training sites without which the job cannot go on: all of them, or as many as the quorum.
     compatibility_version: "0.1" if the job keeps other defaults, else ""; see `legacy.normalize_job`.
     defaults_version: the release whose defaults the job has; see `fedjob.jobfile.defaults`.
     completed_rounds: the most that were reported before the server's present run.
@@ -58,6 +67,8 @@ class PersistedState:
     initial: InitialModel = NO_INITIAL_MODEL
     continued_after: int = 0
     awaits_all_sites: bool = False
+    needed_sites: int = 0
+    outage: Outage | None = None
 
     def active_seconds(self, now: datetime) -> float:
         """Return the seconds since the start, without the time suspended or waiting for admission of the sites."""
@@ -73,6 +84,7 @@ def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
     status: Raw = job.get("status") or {}
     server: Raw = status.get("server") or {}
     runtime_image = _read_text(status, "runtimeImage")
+    quorum = _quorum(status, spec) if spec else _read_count(status, "quorum")
     return PersistedState(
         attempt=_read_count(status, "attempt") or 1,
         started_at=moment(status.get("startTime")),
@@ -88,14 +100,27 @@ def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
         verdict=_verdict(job),
         ended_at=moment(status.get("completionTime")),
         image=runtime_image,
-        quorum=_quorum(status, spec) if spec else _read_count(status, "quorum"),
+        quorum=quorum,
         server_image=_read_text(server, "image") or runtime_image,  # version 0.1 had one image for scripts and servers
         compatibility_version=_read_text(status, "compatibilityVersion"),
         defaults_version=defaults.version_of(status),
         completed_rounds=_read_count(server, "completedRounds"),
         continued_after=_read_count(server, "continuedAfter"),
         awaits_all_sites=_awaits_all_sites(status, spec),
+        needed_sites=count_needed_sites(spec, quorum) if spec else _read_count(status, "neededSites"),
+        outage=_read_outage(status),
     )
+
+
+def count_needed_sites(spec: JobSpec, quorum: int) -> int:
+    """Return how many of a job's training sites must take part."""
+    return len(spec.training_sites) if spec.needs_every_site else quorum
+
+
+def _read_outage(status: Raw) -> Outage | None:
+    fields: Raw = status.get("outage") or {}
+    since = moment(fields.get("startTime"))
+    return Outage(tuple(fields.get("sites") or ()), since) if since else None
 
 
 def _read_server(server: Raw, spec: JobSpec | None) -> Server:
@@ -140,7 +165,9 @@ def _awaits_all_sites(status: Raw, spec: JobSpec | None) -> bool:
 
 def suspended(memory: PersistedState, now: datetime) -> PersistedState:
     """Record that the job is suspended."""
-    return memory if memory.suspended_since else replace(waits(memory, now, held=False), suspended_since=now)
+    if memory.suspended_since:
+        return memory
+    return replace(waits(memory, now, held=False), suspended_since=now, outage=None)
 
 
 def waits(memory: PersistedState, now: datetime, *, held: bool) -> PersistedState:
@@ -177,7 +204,7 @@ def resumed(memory: PersistedState, now: datetime, *, active: bool) -> Persisted
 
 def ended(memory: PersistedState, verdict: JobResult, now: datetime) -> PersistedState:
     """Record the job's result."""
-    return replace(waits(memory, now, held=False), verdict=verdict, ended_at=now)
+    return replace(waits(memory, now, held=False), verdict=verdict, ended_at=now, outage=None)
 
 
 def _verdict(job: Raw) -> JobResult | None:

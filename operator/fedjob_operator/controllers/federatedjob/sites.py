@@ -24,6 +24,7 @@ from ..common.conditions import FALSE, TRUE, UNKNOWN, State
 from . import revocation
 
 _CONNECTED = frozenset({"Waiting", "Downloading", "Training", "Uploading", "Answered", "Declined", "Refused"})
+WORKING: Final = frozenset({"Downloading", "Training", "Uploading"})  # states in the server's report
 ENDS: Final = frozenset({"Finished", "Failed", "Refused", "Stopped"})
 _MAX_WHY: Final = 120  # characters of a site's message in a list
 _MAX_NAMED = 8
@@ -174,6 +175,8 @@ def _waits_for_retries(spec: JobSpec, views: Sequence[SiteView], before: Raw, co
     training = select_training(views)
     if completed_rounds == 0 and all(view.keeps_failing or view.out for view in training):
         return False  # a script that has never worked at any site has a bug, which no wait mends
+    if spec.needs_every_site:
+        return True
     # The server fails the job once too many sites have departed, so those that it has not seen return count too.
     remaining = [
         replace(view, out=True) if view.keeps_failing or before.get(view.name, {}).get("training") == "Left" else view
@@ -359,16 +362,16 @@ def quorum(needed: int, sites: Sequence[SiteView]) -> State:
     missing = [site for site in sites if not site.connected]
     text = f"{len(connected)} of {len(sites)} sites connected, {needed} needed"
     if missing:
-        text += f"; missing: {named(_explain_absence(site) for site in missing)}"
+        text += f"; missing: {named(explain_absence(site) for site in missing)}"
     if len(connected) >= needed and not any(site.required for site in missing):
         return State(TRUE, "Reached", text)
     return State(FALSE, "WaitingForSites", text)
 
 
-def _explain_absence(site: SiteView) -> str:
+def explain_absence(site: SiteView, most_characters: int = _MAX_WHY) -> str:
     """Format a site that is not connected. Its last word may be that its script runs, which explains nothing."""
     is_silent = (site.reason or site.state) == "Running" and not site.message
-    return f"{site.name} (started, but not connected)" if is_silent else why(site)
+    return f"{site.name} (started, but not connected)" if is_silent else why(site, most_characters)
 
 
 def why(site: SiteView, most_characters: int = _MAX_WHY) -> str:

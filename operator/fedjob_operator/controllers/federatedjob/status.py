@@ -9,7 +9,7 @@ from typing import Any
 
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import job_uid
-from fedjob.api.v1alpha1.reasons import REMOVED
+from fedjob.api.v1alpha1.reasons import REMOVED, UNAVAILABLE
 from fedjob.base.text.formatting import names_text, seconds_text
 from fedjob.jobfile import defaults
 from fedjob.telemetry import missing_sites
@@ -24,7 +24,7 @@ from ..common.run import DEATHS
 from . import continuation, obstacles, participation, revocation, sites, tracking, volume
 from .end import last_word
 from .participation import Absence
-from .persisted import PersistedState
+from .persisted import Outage, PersistedState
 from .sites import SiteView
 
 _BAD_WHEN_TRUE = frozenset({"Degraded", "Failed"})
@@ -47,7 +47,7 @@ _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
-    "defaultsVersion", "startWhen", "missingSites", "failureValues",
+    "defaultsVersion", "startWhen", "missingSites", "failureValues", "neededSites", "outage",
 )  # fmt: skip
 
 
@@ -208,7 +208,7 @@ def _quorum(facts: StatusInput) -> State:
         return State(FALSE, "WaitingForSites")
     if (_before(facts).get("progress") or {}).get("state") in _ENDED:  # the sites have disconnected, as expected
         return _kept_from(facts, "QuorumReached", State(FALSE, "WaitingForSites"))
-    return sites.quorum(facts.memory.quorum, facts.views)
+    return sites.quorum(facts.memory.needed_sites, facts.views)
 
 
 def _progressing(facts: StatusInput) -> State:
@@ -233,6 +233,8 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "attempt": memory.attempt,
         "runtimeImage": memory.image or None,
         "quorum": memory.quorum or None,
+        "neededSites": memory.needed_sites or None,
+        "outage": _describe_outage(memory.outage),
         "compatibilityVersion": memory.compatibility_version or None,
         "defaultsVersion": None if memory.defaults_version == defaults.UNRECORDED else memory.defaults_version,
         "startWhen": "AllDecided" if memory.awaits_all_sites else None,
@@ -254,6 +256,10 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "siteSummary": _summary(facts.views) if judged else _before(facts).get("siteSummary"),
         "certificates": _certificates(facts),
     }
+
+
+def _describe_outage(outage: Outage | None) -> dict[str, Any] | None:
+    return {"sites": list(outage.sites), "startTime": stamp(outage.since)} if outage else None
 
 
 def _state(facts: StatusInput) -> str:
@@ -295,9 +301,9 @@ def _hindrance(facts: StatusInput) -> str:
         return facts.certified.reason
     if server is not None and server.status == FALSE and server.reason not in _QUIET:
         return server.reason
-    if progressing.reason in _HINDRANCES | {"RoundOverdue", "NotReported"}:
+    if progressing.reason in _HINDRANCES | {"RoundOverdue", "NotReported", UNAVAILABLE}:
         return progressing.reason
-    obstacle = obstacles.of_the_quorum(facts.memory.quorum, facts.views)
+    obstacle = obstacles.of_the_quorum(facts.memory.needed_sites, facts.views)
     waits_for_other_jobs = facts.turn is not None and facts.memory.waiting_since is not None
     return "WaitingForSite" if waits_for_other_jobs and obstacle != "WaitingForQueue" else obstacle
 

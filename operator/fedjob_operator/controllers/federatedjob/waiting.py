@@ -13,7 +13,7 @@ from typing import Any
 from ...resources.standing import Standing, describe_standing
 from ..common.conditions import FALSE, UNKNOWN, State
 from ..common.diff import soonest
-from . import decisions, turns
+from . import decisions, liveness, turns
 from .context import Context
 from .persisted import PersistedState
 from .sites import SiteView, select_training
@@ -25,7 +25,7 @@ class Wait:
 
     has_server: the server may have a pod. Without one, the job is no longer released.
     sites_until_release: the sites that may have pods while the job is not released.
-    may_release: all sites get pods once the server is ready.
+    may_release: all sites get pods once the server is ready. recalls_sites: a job with a server is no longer released.
     pauses_deadlines: the job waits for others. can_train: nothing at the sites is known to block the rounds.
     turn: the condition SitesAvailable. again: seconds until time alone may change any of this.
     admitted: the condition Admitted of a job that has given up its place in the queue of its namespace.
@@ -34,6 +34,7 @@ class Wait:
     has_server: bool
     sites_until_release: frozenset[str] = frozenset()
     may_release: bool = True
+    recalls_sites: bool = False
     pauses_deadlines: bool = False
     can_train: bool = False
     turn: State | None = None
@@ -46,7 +47,7 @@ def decide(context: Context, memory: PersistedState, views: Sequence[SiteView]) 
     if hold := decisions.find_hold(context, memory, views):
         return Wait(has_server=False, pauses_deadlines=True, again=hold.again, admitted=hold.admitted)
 
-    job = describe_standing(context.seen.job, memory.quorum, _describe_sites(context, views))
+    job = describe_standing(context.seen.job, memory.needed_sites, _describe_sites(context, views))
     if job.reaches_quorum(lambda placement: placement.is_accepted):
         return _take_turns(context, memory, job)
     if _depends_on_people(memory, views):
@@ -61,7 +62,7 @@ def decide(context: Context, memory: PersistedState, views: Sequence[SiteView]) 
 
 def _describe_sites(context: Context, views: Sequence[SiteView]) -> list[dict[str, Any]]:
     """Return the sites as in status.sites, without what a site has said of pods that the hub has suspended since."""
-    active = _find_active_sites(context)
+    active = find_active_sites(context)
     entries = []
     for view in views:
         site = context.seen.sites.get(view.name)
@@ -80,7 +81,7 @@ def _describe_sites(context: Context, views: Sequence[SiteView]) -> list[dict[st
     return entries
 
 
-def _find_active_sites(context: Context) -> frozenset[str]:
+def find_active_sites(context: Context) -> frozenset[str]:
     """Return the sites at which the hub has asked for pods."""
     suspended = {site_job.site for site_job in context.seen.site_jobs if site_job.suspended}
     return frozenset(site.name for site in context.spec.sites) - suspended
@@ -96,7 +97,7 @@ def _depends_on_people(memory: PersistedState, views: Sequence[SiteView]) -> boo
     has_trained = memory.running_at is not None
     waiting = [view for view in views if view.reason == "NeedsApproval" or (has_trained and view.state == "Waiting")]
     others = sum(not view.out for view in views) - len(waiting)
-    return bool(waiting) and (others < memory.quorum or any(view.required for view in waiting))
+    return bool(waiting) and (others < memory.needed_sites or any(view.required for view in waiting))
 
 
 def _await_people(context: Context, memory: PersistedState) -> Wait:
@@ -117,6 +118,8 @@ def _count_idle_seconds_left(context: Context, memory: PersistedState) -> float:
 
 def _take_turns(context: Context, memory: PersistedState, job: Standing) -> Wait:
     """Return what a job may keep that enough sites have accepted."""
+    if job.is_stuck and _has_work_to_save(context, memory, job):
+        return Wait(has_server=True)
     turn = turns.decide(context, memory, job)
     wait = Wait(has_server=False, pauses_deadlines=turn.pauses_deadlines, turn=turn.condition, again=turn.again)
     if turn.drops_pending_pods:
@@ -128,13 +131,26 @@ def _take_turns(context: Context, memory: PersistedState, job: Standing) -> Wait
         seconds_left = _count_idle_seconds_left(context, memory)
         if seconds_left > 0:
             wait = replace(wait, has_server=True, again=soonest(wait.again, seconds_left))
-        return replace(wait, sites_until_release=_find_active_sites(context))
+        return replace(wait, sites_until_release=find_active_sites(context))
 
     if job.is_stuck and not turn.pauses_deadlines and memory.running_at is None:
         return _await_repair(context, memory, job, wait)
 
     wait = replace(wait, can_train=not job.is_stuck and not turn.pauses_deadlines)
     return _start_pods(context, memory, job, wait)
+
+
+def _has_work_to_save(context: Context, memory: PersistedState, job: Standing) -> bool:
+    """Return whether sites still train the open round of a job that needs them all, so that it must not yield yet.
+
+    Sites that exchange messages would wait for the missing one, and never finish.
+    """
+    spec = context.spec
+    if not memory.released or not spec.needs_every_site or spec.workflow.traits.sites_exchange_messages:
+        return False
+    if not liveness.has_reported(context, memory):
+        return False
+    return any(placement.works and placement.site in context.working_sites for placement in job.placements)
 
 
 def _await_repair(context: Context, memory: PersistedState, job: Standing, wait: Wait) -> Wait:
@@ -158,6 +174,6 @@ def _start_pods(context: Context, memory: PersistedState, job: Standing, wait: W
         everywhere = frozenset(placement.site for placement in job.placements)
         return replace(wait, has_server=memory.released or is_admitted, sites_until_release=everywhere)
     if job.turn in (FALSE, UNKNOWN):  # the pods that it has waited for stay while its server starts
-        return replace(wait, has_server=True, sites_until_release=_find_active_sites(context))
+        return replace(wait, has_server=True, sites_until_release=find_active_sites(context))
     repaired = frozenset(placement.site for placement in job.placements if placement.occupies)
-    return replace(wait, has_server=True, sites_until_release=repaired & _find_active_sites(context))
+    return replace(wait, has_server=True, sites_until_release=repaired & find_active_sites(context))

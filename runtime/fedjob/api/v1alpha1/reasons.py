@@ -41,6 +41,7 @@ class Condition:
     reasons: Mapping[str, Reason]
 
 
+UNAVAILABLE: Final = "SiteUnavailable"
 REMOVED: Final = "Removed"
 """The state in status.sites of a site that has left spec.sites, until the job's server reports again."""
 
@@ -359,6 +360,13 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
         {
             "Training": Reason("The workflow is running."),
             "Waiting": Reason("The workflow has not started."),
+            UNAVAILABLE: Reason(
+                "The open round needs a site that is away; the message names it, the cause, and when the job would fail. "
+                "After the hub's server.idleSeconds, the other sites give up their pods.",
+                "Have the cause fixed at that site; `fedjob resume JOB` retries a failed script at once. To go on "
+                "without the site, suspend the job and remove the site or set spec.workflow.quorum.",
+                promise="The job continues by itself when the site is back.",
+            ),
             "RoundOverdue": Reason(
                 "The server has not reported a completed round for longer than a round may take.",
                 "See the server's log and status.sites.",
@@ -376,7 +384,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
         },
     ),
     "Degraded": Condition(
-        "The job runs rounds without some of its sites; the message names each one, the reason and the remedy.",
+        "The job lacks some of its sites; the message names each one, the reason and the remedy.",
         {
             "AllSites": Reason("No site is missing from the rounds."),
             "SiteAbsent": Reason(
@@ -560,7 +568,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "A file of the server's state is corrupt.", "Submit the job again, on a healthy volume."
             ),
             "ServerFailed": Reason(
-                "The server failed with an internal error.", "See the message and the server's log."
+                "The server failed with an internal error, or hangs.", "See the message and the server's log."
             ),
         },
     ),

@@ -90,6 +90,11 @@ class Progress(Part):
     last_round_time: Timestamp | None = Field(
         default=None, description="Time at which the last completed round was first reported."
     )
+    last_activity_time: Timestamp | None = Field(
+        default=None,
+        description="Time at which the report last changed. It is renewed every five minutes while a site works, or "
+        "the job waits.",
+    )
     last_round_seconds: str | None = Field(
         default=None,
         max_length=32,
@@ -157,6 +162,13 @@ class InitialModelState(Part):
     claim_uid: Uid | None = Field(
         default=None, description="UID of the PersistentVolumeClaim that has the model. Unset until it has arrived."
     )
+
+
+class Outage(Part):
+    """A wait for sites that the open round needs."""
+
+    sites: tuple[DnsLabel, ...] = Field(strict=False, max_length=256, description="Names of the sites.")
+    start_time: Timestamp = Field(description="Time from which no other site had work left.")
 
 
 class AdoptedSite(Part):
@@ -404,6 +416,14 @@ class JobStatus(Status):
         default=None,
         description="Total seconds that the job waited for such sites, without the current wait. They do not "
         "count towards deadlines.",
+    )
+    needed_sites: Count | None = Field(
+        default=None, description="Number of training sites that must take part: all of them, or the quorum."
+    )
+    outage: Outage | None = Field(
+        default=None,
+        description="The sites that the open round waits for. The condition Progressing reports an outage once a site "
+        "names a fault, or after spec.failurePolicy.siteLostSeconds.",
     )
     progress: Progress | None = Field(default=None, description="Progress of the job, as reported by its server.")
     metrics: tuple[Metric, ...] | None = Field(

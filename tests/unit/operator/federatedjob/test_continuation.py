@@ -76,7 +76,7 @@ def start_again(world: Any, key: Any) -> None:
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("clean", ["Running", "All", "None"])
 def test_a_failed_job_continues_once_with_full_budgets_and_without_its_ttl(world: Any, clean: str) -> None:
-    policy = {"siteRestarts": 1, "serverRestarts": 1}
+    policy = {"siteRestarts": 1, "serverRestarts": 1, "onQuorumLost": "Fail"}
     key = training(world, failurePolicy=policy, cleanPodPolicy=clean, ttlSecondsAfterFinished=200_000)
     end_server(world, 70)
     world.next_run(timedelta(seconds=40))
@@ -243,7 +243,8 @@ def test_other_sites_mean_new_approvals_a_new_default_quorum_and_the_hubs_server
 def test_a_denial_holds_when_the_job_returns_to_the_site(world: Any, how: str) -> None:
     world.add_site("c")
     everyone = [{"name": name} for name in "abc"]
-    key = training(world, sites=everyone, cleanPodPolicy="All" if how == "cleaned" else "Running")
+    cleaning = "All" if how == "cleaned" else "Running"
+    key = training(world, sites=everyone, cleanPodPolicy=cleaning, failurePolicy={"defaultQuorum": "Majority"})
     raw = assignments(world)["b"]
     denial = {"decision": "Denied", "digest": "0" * 8}
     world.put(names.SITE_JOB, "team-a", raw["metadata"]["name"], spec={**raw["spec"], "approval": denial})

@@ -14,6 +14,7 @@ from unit.operator.federatedjob.test_waiting import MONTH, clients, open_queue, 
 
 THREE = [{"name": name} for name in "abc"]
 WAITING = ("False", "WaitingForDecisions")
+MAJORITY = {"defaultQuorum": "Majority"}
 
 
 @pytest.fixture(autouse=True)
@@ -62,7 +63,7 @@ def test_a_job_waits_a_month_for_its_last_site(world, third):
 @pytest.mark.parametrize("scheduling", [{}, {"queueName": "gpus"}])
 def test_a_denial_is_a_decision(world, scheduling):
     open_queue(world)
-    key = world.submit(sites=THREE, scheduling=scheduling)
+    key = world.submit(sites=THREE, scheduling=scheduling, failurePolicy=MAJORITY)
     world.settle()
     deny(world)
     world.settle()
@@ -97,26 +98,27 @@ def test_a_disconnected_site_is_awaited_until_the_author_asks_to_start(world):
 @pytest.mark.parametrize(("others", "expected"), [(THREE[:2], "DataNotFound"), (THREE[:1], "Failed")])
 def test_unknown_data_is_no_decision_and_fails_only_a_job_that_has_no_quorum(world, others, expected):
     set_policy(world, "c")
-    key = world.submit(sites=[*others, {"name": "c", "data": "scans"}])
+    key = world.submit(sites=[*others, {"name": "c", "data": "scans"}], failurePolicy=MAJORITY)
     wait_a_month(world)
     assert (state(world, key), world.jobs(SERVER)) == (expected, [])
 
 
 def test_a_running_job_goes_on_when_a_site_asks_for_approval(world):
     set_policy(world, "c")
-    key = world.submit(sites=THREE)
+    key = world.submit(sites=THREE, failurePolicy=MAJORITY)
     world.up(key)
     set_policy(world, "c", approval="Manual")
     world.settle()
     assert (state(world, key), clients(world)) == ("Training", ["a", "b"])
 
 
-def test_a_site_that_joins_later_holds_up_nobody(world):
-    key = world.submit()
+@pytest.mark.parametrize(("policy", "running"), [(MAJORITY, ["a", "b"]), ({}, [])])
+def test_a_site_that_joins_later_holds_up_only_a_job_that_needs_every_site(world, policy, running):
+    key = world.submit(failurePolicy=policy)
     suspend_after_a_round(world, key)
     world.edit(key, suspend=False, sites=THREE)
     world.up(key)
-    assert clients(world) == ["a", "b"]
+    assert clients(world) == running
 
 
 @pytest.mark.integration

@@ -36,7 +36,7 @@ def test_a_running_job_keeps_its_quorum(world: Any, known: dict[str, int], kept:
     """Without a quorum in its status, the job started under a hub whose default was 1."""
     key = world.submit()
     world.up(key)
-    status = {name: value for name, value in world.status(key).items() if name != "quorum"}
+    status = {name: value for name, value in world.status(key).items() if name not in ("quorum", "neededSites")}
     world.put(names.FEDERATED_JOB, key.namespace, key.name, status={**status, **known})
     world.settle()
     assert (quorum_of_server(world), world.status(key)["quorum"]) == (kept, kept)

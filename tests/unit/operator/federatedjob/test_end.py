@@ -152,7 +152,7 @@ def test_a_site_reports_a_cut_off_script_only_after_a_complete_job(world: Any, e
 @pytest.mark.integration
 def test_a_site_failure_after_the_last_round_does_not_fail_the_job(world: Any) -> None:
     """The script may be evaluating the model, which is optional."""
-    key = world.submit(failurePolicy={"siteRestarts": 0})
+    key = world.submit(failurePolicy={"siteRestarts": 0, "onQuorumLost": "Fail"})
     world.up(key)
     for completed, failed in ((3, "False"), (2, "True")):
         world.report(key, completed=completed)
@@ -161,12 +161,12 @@ def test_a_site_failure_after_the_last_round_does_not_fail_the_job(world: Any) -
         world.now += timedelta(seconds=20)  # the server has time to react
         world.settle()
         assert conditions(world, key)["Failed"][0] == failed
-        key = world.submit("another", failurePolicy={"siteRestarts": 0})
+        key = world.submit("another", failurePolicy={"siteRestarts": 0, "onQuorumLost": "Fail"})
         world.up(key)
 
 
 def test_a_server_that_stays_starting_delays_the_failure_by_20_seconds(world):
-    key = world.submit(failurePolicy={"siteRestarts": 0})
+    key = world.submit(failurePolicy={"siteRestarts": 0, "onQuorumLost": "Fail"})
     world.up(key)
     world.report(key, "Starting")
     world.end_pod(world.script("a"), 1)
@@ -179,7 +179,7 @@ def test_a_server_that_stays_starting_delays_the_failure_by_20_seconds(world):
 @pytest.mark.parametrize(("state", "completed"), [("Running", 1), ("Starting", 0)])
 def test_a_running_server_decides_on_departed_sites(world: Any, state: str, completed: int) -> None:
     """The last round may be complete, with its report still under way."""
-    key = world.submit(failurePolicy={"siteRestarts": 0})
+    key = world.submit(failurePolicy={"siteRestarts": 0, "onQuorumLost": "Fail"})
     world.up(key)
     world.report(key, state, completed)
     world.end_pod(world.script("a"), 1)

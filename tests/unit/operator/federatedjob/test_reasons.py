@@ -52,7 +52,7 @@ def test_a_site_decides_whether_log_excerpts_leave_it(world: Any, told: str) -> 
     world.up(key)
     for _ in range(2):
         world.end_pod(world.script("a"), 3, raised(secret))
-        world.next_run(timedelta(minutes=10))
+        world.next_run(timedelta(seconds=30))
     assert site_of(world, key, "a")["reason"] == "RestartBudgetExhausted"
     statuses = json.dumps([raw.get("status") for (kind, _, _), raw in world.objects.items() if kind != names.POD.name])
     assert (secret in statuses) == (told == "Full")

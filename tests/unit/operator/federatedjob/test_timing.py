@@ -231,15 +231,17 @@ def test_no_certificate_is_issued_after_the_pods_are_deleted(world: Any) -> None
 # ---------------------------------------------------------------------------------------------- no hope, and quorum
 
 
-@pytest.mark.parametrize("policy", ["Fail", "Wait"])
-def test_an_unreachable_quorum_fails_the_job(world: Any, policy: str) -> None:
+@pytest.mark.parametrize(
+    ("policy", "verdict"), [("Fail", ("True", "QuorumUnreachable")), ("Wait", ("False", "NotFinished"))]
+)
+def test_a_failed_script_fails_the_job_unless_it_waits(world: Any, policy: str, verdict: tuple[str, str]) -> None:
     both = {"type": "FedAvg", "rounds": 3, "quorum": 2}
     key = up(world, workflow=both, failurePolicy={"siteRestarts": 0, "onQuorumLost": policy})
     world.end_pod(world.script("b"), 1, "ValueError")
     wait(world, 1)
     assert world.condition(key, "Failed") == ("False", "NotFinished"), "the server is asked first"
     wait(world, 20)
-    assert world.condition(key, "Failed") == ("True", "QuorumUnreachable")
+    assert world.condition(key, "Failed") == verdict
 
 
 def test_a_failure_rule_ends_a_job_that_waits_for_its_quorum(world: Any) -> None:

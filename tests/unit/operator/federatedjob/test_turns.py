@@ -427,3 +427,23 @@ def test_a_change_of_one_job_queues_those_that_wait(sites):
     world = sites.world
     queued = world.store.gone(names.FEDERATED_JOB.name, world.objects[(names.FEDERATED_JOB.name, "team-a", "trains")])
     assert set(queued) == {sites.keys["trains"], sites.keys["waits"]}
+
+
+def test_a_job_that_needs_every_site_lets_the_others_finish_their_round_before_it_yields(world):
+    sites = Sites(world, dict.fromkeys("abc", 1))
+    sites.submit("study", "abc", workflow={"type": "FedAvg", "rounds": 3})
+    sites.run()
+    sites.submit("rival", "c")
+    sites.run()
+    world.end_pod(world.script("c"), 137, disrupted=True)
+    sites.run(order=lambda place: place[0] != "rival")
+    sites.wait(timedelta(hours=2))
+    assert sites.holders() == [("rival", "c"), ("study", "a"), ("study", "b")]
+
+    status = world.status(sites.keys["study"])
+    for entry, state in zip(status["sites"], ("Answered", "Answered", "Lost"), strict=True):
+        entry["training"] = state
+    world.put(names.FEDERATED_JOB, "team-a", "study", status=status)
+    sites.run()
+    sites.wait(timedelta(minutes=1))
+    assert (sites.holders(), sites.state("study")) == ([("rival", "c")], "WaitingForSite")

@@ -14,6 +14,7 @@ from .. import (
     assignments,
     deadlines,
     liveness,
+    outages,
     outcome,
     persisted,
     server_certificate,
@@ -47,6 +48,10 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     views = sites.views(context.spec, context.seen, context.completed_rounds)
     memory = _record_start(context, memory)
     wait = waiting.decide(context, memory, views)
+    outage = None if wait.pauses_deadlines else outages.find(context, memory, views, step.ready)
+    if outage is not None:
+        wait = outages.limit_pods(context, memory, outage, wait)
+    memory = replace(memory, outage=outage.outage if outage else None)
     memory = persisted.waits(memory, context.now, held=wait.pauses_deadlines)
 
     # Decide on the server first, because the sites wait for it.
@@ -55,13 +60,15 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     certificate = server_certificate.NOT_NEEDED if server.is_idle else server_certificate.step(context, memory)
     site_jobs = assignments.build(context, memory, views, with_pods=_choose_sites_with_pods(memory, views, wait))
     views = assignments.drop_stale_refusals(context.seen, views, site_jobs)
-    if server.is_idle and wait.pauses_deadlines:
+    if (server.is_idle and wait.pauses_deadlines) or wait.recalls_sites:
         views = sites.without_pods(views)
 
     # End the job, or bring its objects up to date.
     facts = _collect_findings(context, memory, accepted, server, certificate, views)
     facts = replace(facts, turn=wait.turn, admitted=wait.admitted)
-    if result := outcome.find(context, memory, server.step, views):
+    if outage is not None:
+        facts = replace(facts, stalled=outages.describe(outage) or facts.stalled)
+    if result := outcome.find(context, memory, server.step, views, outage):
         return outcome.record(context, facts, result)
     obsolete_jobs = server_jobs.delete_obsolete(context, memory, server)
     return replace(
@@ -98,7 +105,7 @@ def _record_server(context: Context, memory: PersistedState, server: ServerDecis
     if step.start:
         # The new run may go back to an older checkpoint, and report fewer rounds.
         memory = replace(memory, completed_rounds=max(memory.completed_rounds, context.completed_rounds))
-    if server.is_idle:
+    if server.is_idle or wait.recalls_sites:
         memory = replace(memory, released=False)
     elif step.ready.status == TRUE and wait.may_release:
         memory = replace(memory, released=True)

@@ -5,7 +5,7 @@ Its sites get their assignments all the same, so that a person can see their ans
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -18,6 +18,7 @@ from .. import (
     acceptance,
     assignments,
     delivery,
+    outages,
     outcome,
     persisted,
     server_certificate,
@@ -29,6 +30,7 @@ from .. import (
 from ..context import Context
 from ..manifests import server as server_manifests
 from ..persisted import PersistedState
+from ..sites import SiteView
 from ..status import StatusInput, compose
 
 _ROUND_END_SLACK_SECONDS: Final = 60.0
@@ -39,12 +41,13 @@ def plan(context: Context, memory: PersistedState, accepted: State) -> Plan:
     """Return the plan for a suspended job."""
     if completion := _complete(context, memory, accepted):
         return completion
-    memory = persisted.suspended(memory, context.now)
     views = sites.without_pods(sites.views(context.spec, context.seen, context.completed_rounds))
+    is_round_stuck = _is_round_stuck(context, memory, views)
+    memory = persisted.suspended(memory, context.now)
     accepted = acceptance.check_server(context, memory) or accepted
     facts = replace(context.gather_facts(memory, accepted), views=views, absent=absences.find(context, views))
     seconds_left = _seconds_to_finish_round(context, memory)
-    if seconds_left > 0:
+    if seconds_left > 0 and not is_round_stuck:
         return _let_round_finish(context, facts, seconds_left)
     return _stop_pods(context, facts)
 
@@ -58,6 +61,14 @@ def _complete(context: Context, memory: PersistedState, accepted: State) -> Plan
     views = sites.views(context.spec, context.seen, context.completed_rounds)
     facts = replace(context.gather_facts(memory, accepted), server=step.ready, views=views)
     return outcome.record(context, facts, step.verdict)
+
+
+def _is_round_stuck(context: Context, memory: PersistedState, views: Sequence[SiteView]) -> bool:
+    """Return whether the open round waits for a site. Its results are in the journal, so it need not finish first."""
+    if memory.running_at is not None and not memory.released:
+        return True  # the other sites have no pods
+    outage = outages.find(context, memory, views, State(TRUE, "Ready"))
+    return outage is not None and outage.is_blocked
 
 
 def _seconds_to_finish_round(context: Context, memory: PersistedState) -> float:
