@@ -73,6 +73,7 @@ HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
 CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
+SETTINGS_ANNOTATION: Final = f"{GROUP}/settings"  # of a Job: digest of the editable settings that its process has read
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it
 OUTPUTS_ANNOTATION: Final = f"{GROUP}/outputs"  # of a client's Job: CLAIM/FOLDER of its outputs
 STATE_ANNOTATION: Final = f"{GROUP}/state"  # of a client's ConfigMap: see `sitejob.manifests.state`

@@ -32,6 +32,7 @@ from ..names import (
     RESTRICTIONS_ANNOTATION,
     ROLE_LABEL,
     RUN_LABEL,
+    SETTINGS_ANNOTATION,
     SITE_LABEL,
     TRACKER,
 )
@@ -192,6 +193,7 @@ class BatchJob:
     refused: the API server's message if it rejects the Job's pods, else "".
     completions: number of its pods. lingers: it has finished, and sidecars keep pods of it running.
     restrictions: digest of those under which a client was started; "" by an earlier release.
+    settings: see `controllers.common.settings_digest`; "" by an earlier release.
     tracked: its pod has the sidecar for spec.tracking. outputs: CLAIM/FOLDER of a client's outputs, or "".
     """
 
@@ -212,6 +214,7 @@ class BatchJob:
     completions: int = 1
     lingers: bool = False
     restrictions: str = ""
+    settings: str = ""
     tracked: bool = False
     outputs: str = ""
 
@@ -511,6 +514,7 @@ def read_job(raw: Raw) -> BatchJob:
         digest=annotations.get(HASH_ANNOTATION, ""),
         completions=int(spec.get("completions") or 1),
         restrictions=annotations.get(RESTRICTIONS_ANNOTATION, ""),
+        settings=annotations.get(SETTINGS_ANNOTATION, ""),
         outputs=annotations.get(OUTPUTS_ANNOTATION, ""),
         tracked=_has_tracker(spec),
     )

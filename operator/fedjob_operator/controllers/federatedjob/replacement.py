@@ -1,4 +1,4 @@
-"""Replacement of the Jobs of a server and its aggregators whose pods cannot start as they were specified.  PURE
+"""Replacement of the Jobs of a server and its aggregators whose pods cannot start, or whose settings were edited.  PURE
 
 The code that creates an initial model has no default limits. Where a namespace demands limits, its Job is replaced by
 one that gives it those of the server. The condition ServerReady carries the refusal from one Job to the next.
@@ -12,6 +12,7 @@ from fedjob.api import refusal
 
 from ...resources.observed import BatchJob, Observed
 from ...resources.plan import Create
+from ..common import settings_digest
 from ..common.conditions import State, present
 from ..common.refused import is_outdated, is_stuck
 from .manifests import aggregators, server
@@ -39,7 +40,9 @@ def outdated(of: ServerContext, seen: Observed, run: int, ready: State) -> list[
         j for j in seen.aggregator_jobs if is_stuck(j, seen.aggregator_pods) and is_outdated(j, aggregators.job(of))
     ]
     job = seen.run(run)
-    if job is not None and job.tracked and not (of.may_track or job.leaving):
+    if (job is not None and job.tracked and not (of.may_track or job.leaving)) or (
+        job is not None and settings_digest.has_changed(job, settings_digest.of_server(of.job.spec))
+    ):
         found.append(job)
     elif job is not None and is_stuck(job, seen.pods):
         limited = server.job(replace(of, limits_initial_model=True), run)

@@ -10,7 +10,7 @@ from fedjob.api.base_orders import Census
 from ... import names
 from ...resources.observed import BatchJob, ObservedSite
 from ...resources.plan import Create, Delete, Manifest
-from ..common import refused
+from ..common import refused, settings_digest
 from ..common.diff import differing
 from ..common.run import previous_run_alive
 from . import peer_key, restrictions
@@ -77,10 +77,12 @@ def _find_old_runs(jobs: tuple[BatchJob, ...], script: Script, attempt: int) -> 
 
 
 def _is_outdated(context: Context, job: BatchJob) -> bool:
-    """Return whether a Job must be created again: under new restrictions, or as its pods are stuck and have changed."""
+    """Return whether a Job must be created again: under new restrictions or settings, or as its stuck pods have changed."""
     if job.finished or job.leaving:
         return False
     if refused.is_stuck(job, context.seen.pods) and refused.is_outdated(job, manifests.job(context.client, job.run)):
+        return True
+    if settings_digest.has_changed(job, settings_digest.of_client(context.spec)):
         return True
     return _has_other_restrictions(context, job)
 

@@ -22,6 +22,7 @@ from .... import names
 from ....resources.initial_model import NO_INITIAL_MODEL, InitialModel
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
+from ...common import settings_digest
 from ...common.manifests import ca_bundle, code, network, wrapper
 from ...common.manifests.meta import Owner, child, labels
 from ...common.manifests.pod import (
@@ -270,7 +271,8 @@ def job(of: ServerContext, run: int) -> Create:
         "template": template({**tags, **SCRAPED_TAGS}, _pod(of), of.settings, notes=scraped_notes(of.settings)),
     }
     name = names.server_job(of.job.metadata.name, of.uid, run)
-    return Create(child(names.JOB, name, of.owner, tags, spec=spec), require_no_live_pods=of.pods(names.SERVER))
+    notes = {names.SETTINGS_ANNOTATION: settings_digest.of_server(of.job.spec)}
+    return Create(child(names.JOB, name, of.owner, tags, notes, spec=spec), require_no_live_pods=of.pods(names.SERVER))
 
 
 def _pod(of: ServerContext) -> dict[str, Any]:

@@ -39,6 +39,7 @@ from fedjob.trust.policy.script_log import is_sent
 from .... import names
 from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
+from ...common import settings_digest
 from ...common.manifests import ca_bundle, code, network, wrapper
 from ...common.manifests.gpus import VISIBLE_GPUS, expected_gpu
 from ...common.manifests.meta import Owner, child, labels
@@ -223,6 +224,7 @@ def job(at: ClientContext, run: int) -> Create:
     if any(variable.value_from for variable in at.spec.trainer.env):
         tags = {**tags, names.REFERENCES_LABEL: "true"}  # an admission policy compares them with the SitePolicy
     demands = {names.RESTRICTIONS_ANNOTATION: restrictions_digest(at.spec, at.policy, at.charged)}
+    demands[names.SETTINGS_ANNOTATION] = settings_digest.of_client(at.spec)
     if claim := at.policy.outputs.claim:
         demands[names.OUTPUTS_ANNOTATION] = f"{claim}/{at.outputs}"
     return Create(child(names.JOB, name, at.owner, tags, demands, spec=spec), require_no_live_pods=at.selector)
