@@ -32,6 +32,7 @@ INTERRUPTED = "Interrupted"
 BAD_BATCH = "BadBatch"
 _TEMPORARY = (INTERRUPTED, leader.LOST, "PeerLost")
 _TRIES = 5  # terms that one site may interrupt before it is left out of the round
+_TRIES_OF_NEEDED = 100  # more than the restarts of a day, since leaving such a site out fails the job
 _LATE = Absence("DeadlineExceeded", "the round took longer than spec.workflow.roundTimeoutSeconds")
 _ABSENT = Absence("PeerLost", "the site did not answer the roll call")
 
@@ -70,6 +71,7 @@ class Term:
 def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Term], T]) -> T:
     """Return what `work` makes of the first term of round t that is not aborted. Raises JobFailed."""
     top, number, failures, left_out = w.options.top, 0, Counter[str](), dict[str, Absence]()
+    tries = _TRIES_OF_NEEDED if peers.needed.issuperset(peers.clients) else _TRIES
     while True:  # each term counts against a site, or leaves one out
         processes = _roll_call(peers, w, t, left_out)
         term = Term(peers.team(), kind, t, number, sorted(processes.keys() - {top}), processes)
@@ -81,7 +83,7 @@ def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Te
         term.team.discard(causes, Absence(INTERRUPTED, "the round starts again"))
         for site, why in (causes or {top: _LATE}).items():
             failures[site] += 1
-            if why.reason not in _TEMPORARY or failures[site] == _TRIES:
+            if why.reason not in _TEMPORARY or failures[site] == tries:
                 left_out[site] = why
         number += 1
 
