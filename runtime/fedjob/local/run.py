@@ -28,6 +28,7 @@ from .after_job import AfterJob
 from .child import Process
 from .crashes import Crashes
 from .final_notice import FinalNotices
+from .hang_watch import HUNG_SECONDS, HangWatch
 from .policies import PolicyFile
 from .ports import ADDRESS
 
@@ -63,6 +64,7 @@ class Run:
     standby: Standby | None = None  # becomes the first server
     notices: FinalNotices = field(default_factory=FinalNotices)
     crashes: Crashes = field(default_factory=Crashes)
+    hang_watch: HangWatch = field(default_factory=HangWatch)
     after_job: AfterJob | None = None  # once the runner has seen the job's end
     failure: JobResult | None = None  # why the runner stops the server, which knows only that it was interrupted
     over: bool = False  # whether the server has ended for good, so that its status is final
@@ -120,6 +122,11 @@ class Run:
             return JobRecord(self.folder / "state", self.attempt).result(self.job.untracked().model_dump_json())
         except (StateError, OSError):
             return None
+
+    def has_hung_server(self, now: float) -> bool:
+        """Return whether the server has done nothing for a day beyond the time in which sites may start."""
+        silent_seconds = self.hang_watch.count_silent_seconds(self.folder / "state", now)
+        return silent_seconds >= HUNG_SECONDS + self.job.spec.start_seconds * self.slowdown
 
     def completed_rounds(self) -> int:
         """Return the number of completed rounds. The history has each before the next begins; the status is later.

@@ -131,6 +131,10 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
             end = run.result() or JobResult("Failed", "DeadlineExceeded", why)
             _end(run, end)
             return 0 if end.state == "Complete" else 1
+        if end is None and run.has_hung_server(time.monotonic()):
+            why = "the server has made no progress for a day; see logs/server.log"
+            _end(run, JobResult("Failed", "DeadlineExceeded", why))
+            return 1
         for process in run.processes.values():
             if process.due is not None and process.due <= time.monotonic():
                 _start_again(run, process, exits)

@@ -17,7 +17,7 @@ from ..telemetry.records import HISTORY_FILE, RoundKind
 from ..tensors.tree import Tree
 from ..workflows import finite
 from ..workflows.algorithm import AnyAlgorithm, State
-from . import held_models, master_file, unchanged_model
+from . import deadline_check, held_models, master_file, unchanged_model
 from .best_model import BestKeeper
 from .job_run import JobRun, algorithm_of
 from .round_history import RoundStart, append_history, preview_record
@@ -42,12 +42,15 @@ class RoundLoop:
 
     def train(self) -> None:
         """Run training rounds until the last one, or until the job stops early. Raises JobFailed if none had an effect."""
+        deadline_check.check(self._run)
         while not self._is_trained():
             for state in self._run_rounds():
                 self.state = state
+                deadline_check.check(self._run)
                 self.plan = plan_rounds(self.plan.workflow, self._run)
                 if self._is_trained():
                     break
+        self._run.coordinator.warnings.withdraw(deadline_check.REASON)  # the job may have stopped early
         unchanged_model.require_training(self._run, self.state)
         _require_every_site(self._run)
 

@@ -170,7 +170,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
         state=progress.state,
         reason=progress.reason,
         message=progress.message,
-        conditions=coordinator.conditions.now(),
+        conditions=coordinator.list_conditions(),
         progress=Progress(
             current_round=min(coordinator.round, max(progress.total_rounds - 1, 0)),
             completed_rounds=progress.completed_rounds,

@@ -10,6 +10,7 @@ from .records import Condition
 
 log = logging.getLogger(__name__)
 DISK_FULL = "DiskFull"
+ROUND_OVERDUE = "RoundOverdue"
 CERTIFICATE_EXPIRED = "CertificateExpired"
 
 

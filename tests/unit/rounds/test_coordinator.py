@@ -204,6 +204,21 @@ def timed(folder: Path, clock: Minutes, **limits: float) -> Coordinator:
     return Coordinator("ab", frozenset(), Limits(**{"wait_seconds": 0.0, **named, **limits}), folder, clock=clock)
 
 
+def test_a_round_says_for_whom_it_waits_beyond_its_deadline(tmp_path: Path) -> None:
+    coordinator = timed(tmp_path, clock := Minutes(), wait_seconds=600.0, active_seconds=9999.0)
+    connect(coordinator, "a")
+    answers = coordinator.ask_all("ab", Message("Train", 0), quorum=2)
+    assert not coordinator.list_conditions()
+    clock.at = 61.0
+    [condition] = coordinator.list_conditions()
+    assert condition.text == (
+        "RoundOverdue: WaitingForSites: round 1 has passed spec.workflow.roundTimeoutSeconds, and waits up to "
+        "10 min 00 s without progress (a: no result yet; b: not connected for 60 s)"
+    )
+    del answers
+    assert not coordinator.list_conditions()
+
+
 def test_a_job_without_enough_sites_fails_at_its_start_deadline(tmp_path: Path) -> None:
     coordinator = timed(tmp_path, clock := Minutes())
     connect(coordinator, "a")

@@ -18,6 +18,9 @@ RULE = Rule(quorum=2, deadline_seconds=60.0)
 
 
 WAITING = replace(RULE, wait_seconds=30.0)
+PATIENT = replace(WAITING, quorum=0, awaits_all=True)
+ALL = replace(WAITING, awaits_all=True, needs_all=True)
+SKIPPED = Votes(ABC, frozenset("ab"), {"c": Absence("Declined", "no data", is_skip=True)})
 
 
 def asked(answered: str = "", out: str = "", lost: str = "") -> Votes:
@@ -30,6 +33,26 @@ def asked(answered: str = "", out: str = "", lost: str = "") -> Votes:
     [
         pytest.param(RULE, asked(), 0, Wait(60.0), id="nobody has answered: wait until the deadline"),
         pytest.param(RULE, asked("ab"), 59, Wait(60.0), id="the quorum is there, one is missing: wait for it"),
+        pytest.param(ALL, asked("ab"), 60, Wait(90.0), id="by default, a slow site is waited for"),
+        pytest.param(ALL, asked("ab", lost="c"), 60, Wait(90.0), id="and so is a lost one"),
+        pytest.param(ALL, asked("ab"), 90, NotMet("3 of 3 results needed, got 2 (c: no result)"), id="until the wait ends"),
+        pytest.param(ALL, replace(asked("ab"), quiet_seconds=10.0), 500, Wait(520.0), id="progress begins the wait again"),
+        pytest.param(ALL, SKIPPED, 1, Closed(), id="a script may skip"),
+        pytest.param(
+            replace(ALL, allows_skips=False), SKIPPED, 1, NotMet("3 of 3 results needed, got 2 (c: Declined: no data)"),
+            id="but not in statistics",
+        ),
+        pytest.param(ALL, asked("a", out="c"), 1, Wait(5.0), id="after a failure, the others have a moment to report theirs"),
+        pytest.param(
+            ALL, asked("a", out="c"), 5, NotMet("3 of 3 results needed, got 1 (c: its process ended; b: still working)"),
+            id="but no more",
+        ),
+        pytest.param(PATIENT, asked("ab", lost="c"), 60, Wait(90.0), id="an evaluation waits for a lost site"),
+        pytest.param(PATIENT, asked("ab", lost="c"), 90, Closed(), id="and then closes without it"),
+        pytest.param(
+            PATIENT, replace(asked("ab", lost="c"), crashed=frozenset("c")), 1, Closed(),
+            id="but not for a script that crashes on it",
+        ),
         pytest.param(RULE, asked("abc"), 1, Closed(), id="all have answered: close"),
         pytest.param(RULE, asked("ab"), 60, Closed(), id="the quorum at the deadline: close without the straggler"),
         pytest.param(RULE, asked("ab", out="c"), 1, Closed(), id="the last one is lost: close at once"),

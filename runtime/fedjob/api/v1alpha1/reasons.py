@@ -480,8 +480,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "spec.startDeadlineSeconds.",
             ),
             "DeadlineExceeded": Reason(
-                "The job ran longer than spec.activeDeadlineSeconds.",
-                "Raise the deadline, then resume the job.",
+                "The job ran longer than spec.activeDeadlineSeconds, or its server made no progress.",
+                "Raise the deadline or fix the cause that the message names, then resume the job.",
             ),
             "RestartBudgetExhausted": Reason(
                 "The server has no restarts left, as it kept failing without completing a round.",

@@ -17,8 +17,8 @@ from ...errors import JobFailed, PeerFailed
 from ...model.header import Header
 from ...model.inputs import Inputs
 from ...model.task_kinds import OFFER, TRAIN, TaskKind
-from ...telemetry.conditions import Conditions
-from ...telemetry.records import Details, Missing, RoundRecord, SiteRound
+from ...telemetry.conditions import ROUND_OVERDUE, Conditions
+from ...telemetry.records import Condition, Details, Missing, RoundRecord, SiteRound
 from ...transport.objects.tensor_file import TensorFile
 from ...transport.wire import wire_pb2 as wire
 from ...workflows import fedavg
@@ -435,6 +435,14 @@ class Coordinator:
     def buffer_outcome(self) -> Outcome | None:
         """What the open round of an asynchronous workflow has taken, once its buffer is full; else None."""
         return self._in_flight.outcome
+
+    def list_conditions(self) -> tuple[Condition, ...]:
+        """Return the problems that last at this moment."""
+        if message := self.tasks.describe_overdue():
+            self.conditions.set(Condition(ROUND_OVERDUE, "WaitingForSites", message))
+        else:
+            self.conditions.clear(ROUND_OVERDUE)
+        return self.conditions.now()
 
     def sites(self) -> list[Member]:
         """Return a snapshot of all members."""

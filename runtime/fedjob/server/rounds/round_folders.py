@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...base.files import reclaim, recycle
+from ...errors import JobFailed
 from ...telemetry.conditions import Conditions
 from ...transport.objects import disk_space
 from ..state import journal
@@ -17,6 +18,7 @@ from .monitor import Monitor
 
 T = TypeVar("T")
 _SERVER = "the server"
+_FULL_SECONDS = 86_400.0
 _RETRY_SECONDS = 1.0  # between two tries on a full disk
 
 
@@ -77,7 +79,8 @@ class RoundFolders:
             each.close()
 
     def retry_while_disk_full(self, work: Callable[[], T]) -> T:
-        """Return what `work` returns; retry while the disk is full. Raises as `Monitor.wait` does."""
+        """Return what `work` returns; retry while the disk is full. Raises as `Monitor.wait` does, and after a day."""
+        give_up_at = self._monitor.now() + _FULL_SECONDS
         while True:
             try:
                 result = work()
@@ -87,6 +90,8 @@ class RoundFolders:
                 reclaim(self.recycled.glob("*"))
                 disk_space.drop_downloads(self.root)
                 self._conditions.no_room(_SERVER, e, self.root)
+                if self._monitor.now() >= give_up_at:
+                    raise JobFailed("DeadlineExceeded", f"the server's disk has been full for a day: {e}") from e
             else:
                 self._conditions.has_room(_SERVER)
                 return result

@@ -6,6 +6,8 @@ from collections.abc import Callable, Container
 from typing import NamedTuple
 
 from ...api.result import Absence
+from ...base.text.absences import grouped
+from ...base.text.formatting import seconds_text
 from ...model.task_kinds import TaskKind
 from ...telemetry.records import Missing, SiteRound
 from ...transport.objects.tensor_file import TensorFile
@@ -134,6 +136,20 @@ class TaskTable:
         """Return the running time of the newest task's round so far."""
         with self._monitor.locked():
             return self._machine.elapsed(self.newest.round, self._monitor.now())
+
+    def describe_overdue(self) -> str:
+        """Return for whom the newest task waits beyond its deadline, and why; "" if it does not."""
+        with self._monitor.locked():
+            task, now = self._machine.tasks.get(self.newest), self._monitor.now()
+            if task is None or task.rule is None or task.closed or self._machine.end is not None:
+                return ""
+            if not task.rule.wait_seconds or self._machine.running(task, now) < task.rule.deadline_seconds:
+                return ""
+            absent = self._machine.votes(task, now).absent
+            awaited = sorted(filter(task.waits_for, task.sites))
+        causes = grouped((site, absent.get(site) or "no result yet") for site in awaited)
+        limit = f"waits up to {seconds_text(task.rule.wait_seconds)} without progress"
+        return f"{task.key.text} has passed spec.workflow.roundTimeoutSeconds, and {limit} ({causes})"
 
     def seconds_to_deadline(self, key: TaskKey) -> float:
         """Return the time that is left for a task which is no note."""

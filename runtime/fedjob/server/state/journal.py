@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from ...transport.objects.enclosed import EnclosedFile
 
 VERSION = 1
-_FILE = "journal.jsonl"
+FILE = "journal.jsonl"
 _ENCLOSED_FILE = "enclosed"
 _CLOSED_FILE = "closed.jsonl"
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class Journal:
     def __init__(self, folder: Path, now: Callable[[], float] = time.monotonic) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
-        path = folder / _FILE
+        path = folder / FILE
         self.records, good = _read(path)
         if self.records and self.records[0].get("version") != VERSION:
             raise StateError(f"{path}: {version_text(self.records[0].get('version'), VERSION)}")
@@ -131,7 +131,7 @@ class Journal:
 def archive_closed_round(folder: Path) -> None:
     """Move the journal of a closed round out of its folder, in place of the previous one."""
     with contextlib.suppress(FileNotFoundError):
-        (folder / _FILE).rename(folder.with_name(_CLOSED_FILE))
+        (folder / FILE).rename(folder.with_name(_CLOSED_FILE))
 
 
 def forget(state: Path) -> None:

@@ -50,13 +50,27 @@ class Warnings:
         with self._lock:
             if site in self._sites.get(text, ()):
                 return
-            for old in [old for old, sites in self._sites.items() if old[0] == reason and site in sites]:
-                self._counts[site] -= 1
-                self._sites[old].remove(site)
-                if not self._sites[old]:
-                    del self._sites[old]
+            self._remove(reason, site)
             self._put(text, site)
         _log(text, site)
+
+    def has(self, reason: str) -> bool:
+        """Return whether the server has given a warning with this reason about the whole job."""
+        with self._lock:
+            return any(text[0] == reason and "" in sites for text, sites in self._sites.items())
+
+    def withdraw(self, reason: str) -> None:
+        """Remove the server's warnings with this reason about the whole job, because they no longer apply."""
+        with self._lock:
+            self._remove(reason, "")
+
+    def _remove(self, reason: str, site: str) -> None:
+        for old in [old for old, sites in self._sites.items() if old[0] == reason and site in sites]:
+            self._counts[site] -= 1
+            self._sites[old].remove(site)
+            if not self._sites[old]:
+                del self._sites[old]
+            self._shown, self._unsaved = None, True
 
     def _put(self, text: Text, site: str) -> None:
         if site not in self._sites.setdefault(text, set()):
