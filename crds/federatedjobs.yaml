@@ -1989,6 +1989,7 @@ spec:
                       enum:
                       - ModelNotLoaded
                       - ModelUnchanged
+                      - SiteStateLost
                       - ExamplesNotStated
                       - MetricNotReported
                       - TensorsNotExchanged

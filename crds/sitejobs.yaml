@@ -1221,6 +1221,7 @@ spec:
                       enum:
                       - ModelNotLoaded
                       - ModelUnchanged
+                      - SiteStateLost
                       - ExamplesNotStated
                       - MetricNotReported
                       - TensorsNotExchanged

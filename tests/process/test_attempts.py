@@ -209,19 +209,20 @@ def test_a_job_that_the_operator_has_failed_asks_again_whom_it_has_left_out(host
     assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [5 if release == "this" else 6]
 
 
-@pytest.mark.nightly
-def test_a_script_that_has_lost_its_state_or_finds_an_older_one_warns(new_job) -> None:
-    script = SCRIPT.replace('params={"w": w}))', 'params={"w": w}, keep={"w": w}))')
-    job = new_job(script, [{"name": name, "data": "ct"} for name in "acd"], workflow={"rounds": 2})
+def test_a_job_continues_exactly_once_a_lost_state_is_restored(new_job, tmp_path) -> None:
+    script = SCRIPT.replace('params={"w": w}))', 'params={"w": w + (model.keep or {"w": 0})["w"]}, keep={"w": w}))')
+    job = new_job(script, [{"name": name, "data": "ct"} for name in "ac"], workflow={"rounds": 2})
     (job / "ct").mkdir()
     job.run("--data", "ct=ct")
-    for path in (job / "runs/job-01/state/sites").rglob("keep-*"):
-        if "a" in path.parts[-3:-1] or ("c" in path.parts[-3:-1] and path.name.startswith("keep-000001")):
-            path.unlink()
-    run = job.run("--resume", "--data", "ct=ct", "--set", "workflow.rounds=3")
-    told = {
-        each["sites"][0]: each["message"] for each in run.status["warnings"] if each["reason"] == "StateNotRestored"
-    }
-    assert told.keys() == {"a", "c"}
-    assert ("has lost" in told["a"], "kept in round 1" in told["c"]) == (True, True)
+    state = job / "runs/job-01/state/sites/a"
+    state.rename(tmp_path / "backup")
+    resume = ("--resume", "--data", "ct=ct", "--set", "workflow.rounds=3")
+    failed = job.run(*resume, code=1)
+    assert (failed.status["reason"], len(failed.history)) == ("SiteStateLost", 2)
+
+    shutil.copytree(tmp_path / "backup", state, dirs_exist_ok=True)
+    run = job.run(*resume)
     assert run.history[0].data["a"].data == "ct"
+    assert not run.status.get("warnings")
+    calm = job.run("--data", "ct=ct", "--set", "workflow.rounds=3")
+    assert run.history[-1].model_digest == calm.history[-1].model_digest

@@ -37,9 +37,10 @@ FAILED_AFTER_RESULT = (
     "the script failed after sending its result, which therefore does not count (see its log); it starts "
     "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
 )
+STATE_UNWRITABLE = "the site cannot save its state; make room on its state volume (pods.stateClaim), or let the pod's group write there"
 _NO_PROGRAM = "the image cannot start the job's program; check spec.trainer.command"
 _KNOWN_CAUSES = {  # by a phrase of fedjob, Python, PyTorch or a container runtime
-    **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, FAILED_AFTER_RESULT)},
+    **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, FAILED_AFTER_RESULT, STATE_UNWRITABLE)},
     "; check spec.trainer.command": _NO_PROGRAM,
     "receive(into=…): the received model": "receive(into=…): the received model does not fit the script's model",
     "Error(s) in loading state_dict": "a state_dict does not fit the script's model",

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ..api.config import SiteConfig, site_outputs, turns_folder
 from .layer import Layer
 from .link.uplink import Uplink
-from .observer import Observer, Warn
+from .observer import Observer, ReportDefect, Warn
 from .observers.batch_statistics import BatchStatisticsCheck
 from .observers.evaluation_order import EvaluationOrder
 from .observers.local_model import LocalModelNote
@@ -113,7 +113,8 @@ def assemble_observers(
 ) -> list[Observer]:
     """Return the observers of rank 0, in the order in which they get each event."""
     checks = assemble_script_checks(config, warn, warnings, module_watch)
-    return [*checks, *assemble_exchange_observers(config, stack)]  # the time of the checks is no part of the upload
+    exchange = assemble_exchange_observers(config, stack, module_watch, warnings.report_defect)
+    return [*checks, *exchange]  # the time of the checks is no part of the upload
 
 
 def assemble_script_checks(
@@ -122,7 +123,6 @@ def assemble_script_checks(
     """Return the observers that look at the script's models."""
     checks = [
         LoopCheck(config, warn, warnings.report_defect),
-        LostStateCheck(config, warn),
         LocalModelNote(),
         BufferCheck(config, warnings.report_defect),
         IntegerCheck(config, module_watch),
@@ -142,9 +142,14 @@ def assemble_script_checks(
     return checks
 
 
-def assemble_exchange_observers(config: SiteConfig, stack: Stack) -> list[Observer]:
+def assemble_exchange_observers(
+    config: SiteConfig, stack: Stack, module_watch: ModuleWatch, report: ReportDefect
+) -> list[Observer]:
     """Return the observers of what the site exchanges with its server."""
-    observers: list[Observer] = [Metrics(config, stack.layers[0].counters)]
+    observers: list[Observer] = [
+        LostStateCheck(config, module_watch, report, has_residuals=config.int8_diff),
+        Metrics(config, stack.layers[0].counters),
+    ]
     if config.int8_diff:
         observers.append(ResidualCleanup(config))
     return observers

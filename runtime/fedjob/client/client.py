@@ -36,10 +36,6 @@ if TYPE_CHECKING:
     from .weights.module_watch import ModuleWatch
 
 log = logging.getLogger("fedjob")
-_UNWRITABLE = (
-    "the script may not write to {}, where it keeps state between rounds; in a cluster, the site must make the root "
-    "folder of its pods.stateClaim writable for the pod's group, or set fsGroup for the job's data"
-)
 _FAREWELL_CHARACTERS = 2000
 
 
@@ -134,8 +130,6 @@ class Client:
             uplink = connect(self.config, self._resources)
             stack = self._become_first_rank(uplink)
         self._session.observers += assemble_host_observers(self.config, stack, uplink, self._session.offer.model)
-        if self.config.work.exists() and not os.access(self.config.work, os.W_OK):
-            self.warn("StateNotRestored", _UNWRITABLE.format(self.config.work))
 
     def _become_first_rank(self, uplink: Uplink) -> Stack:
         """Use a connection from now on, but only through the job's layers."""

@@ -528,14 +528,15 @@ def base_path(config: SiteConfig, digest: str) -> Path:
 @contextmanager
 def _new_base(config: SiteConfig, digest: str) -> Iterator[BinaryIO]:
     """Open a file for the received model and delete older ones. Once complete, it is named by its digest."""
-    config.work.mkdir(parents=True, exist_ok=True)
-    for old in config.work.glob(f"{_BASE}*"):
-        old.unlink()
     path = base_path(config, digest)
     temporary = path.with_suffix(".part")
-    with temporary.open("wb") as file:
-        yield file
-    temporary.rename(path)
+    with kept_state.explain_errors():
+        config.work.mkdir(parents=True, exist_ok=True)
+        for old in config.work.glob(f"{_BASE}*"):
+            old.unlink()
+        with temporary.open("wb") as file:
+            yield file
+        temporary.rename(path)
 
 
 def open_base(config: SiteConfig, digest: str) -> Tree:

@@ -43,6 +43,9 @@ class Observer:
         away from the script.
         """
 
+    def on_arrival(self, task: wire.Task) -> None:
+        """Rank 0 has a task for the script, perhaps the same as before. No layer has prepared it yet."""
+
     def on_task(self, task: wire.Task | None) -> None:
         """The script has asked for its task, which may be the same as before. None: the job is complete."""
 

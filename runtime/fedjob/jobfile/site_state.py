@@ -30,8 +30,8 @@ def warning(lost: dict[str, str]) -> str:
     """Return what follows from `losses`."""
     causes = ", ".join(sorted(set(lost.values())))
     return (
-        f"with {causes}, the state kept at {names_text(sorted(lost))} does not carry over: optimizer, schedule, "
-        "personal layers and keep start empty, or as they were when the job last ran with these settings"
+        f"with {causes}, the state kept at {names_text(sorted(lost))} does not carry over: a job that needs it, "
+        "as with keep, a patched trainer, SCAFFOLD or Int8Diff, fails unless it accepts SiteStateLost"
     )
 
 

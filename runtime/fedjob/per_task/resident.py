@@ -96,8 +96,8 @@ class ResidentClient(Client):
         """Assemble the job's layers. The checks of a script's model run in the script's process instead."""
         session = self._session
         stack = assemble_layers(self.config, uplink, self.warn, lambda: None)
-        session.observers += assemble_exchange_observers(self.config, stack)
         self._described = _ScriptsModule(self.config, self.warn, self.report_defect)
+        session.observers += assemble_exchange_observers(self.config, stack, self._described, self.report_defect)
         self._rank = _ResidentRank(
             self.config, stack, session.observers, session.offer, session.forms, self._described, session.scores
         )

@@ -17,6 +17,10 @@ TRAINED_AGAIN = "TrainedAgain"  # under differential privacy: the site has spent
 MODEL_NOT_LOADED = "ModelNotLoaded"  # a site's results do not come from the global model
 SCORES_INCOMPLETE = "ScoresIncomplete"
 VALUES_DROPPED = "ValuesDropped"
+OPTIMIZER_RESET = "OptimizerReset"
+STATE_NOT_RESTORED = "StateNotRestored"
+RESETS = (OPTIMIZER_RESET, STATE_NOT_RESTORED)
+"""A site has trained on without some of its state. Whatever presents the result repeats these warnings."""
 REJECTION_CAUSES = frozenset({"Altered", "Misaddressed", "Reordered", "Replayed", "Truncated", "UntrustedKey"})
 """Why a site rejects a message of another site. It warns with the cause, which survives if its words are withheld."""
 Text = tuple[str, str]  # reason, message

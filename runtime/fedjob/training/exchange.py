@@ -7,7 +7,6 @@ process that was killed, or whose last result came too late, therefore continues
 from __future__ import annotations
 
 import io
-import logging
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -25,12 +24,7 @@ from . import placement, weights
 from .proximal import ProximalTerm
 from .workflows import refusal
 
-log = logging.getLogger("fedjob")
 _PACKED = "packed"
-_NO_STATE = (
-    "no state from an earlier round, so optimizer and schedule start afresh; on a cluster, state outlives a pod only "
-    "with pods.stateClaim in the SitePolicy"
-)
 
 
 class ModelExchange:
@@ -85,8 +79,6 @@ class ModelExchange:
             for name, value in self.state["excluded"].items():
                 if name not in received.params:  # else the global model has taken it on
                     own[name].copy_(value)
-        elif received.current_round:
-            log.warning(_NO_STATE)
         return received
 
     def _offer(self, module: Any) -> None:

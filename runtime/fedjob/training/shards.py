@@ -14,7 +14,10 @@ import torch
 import torch.distributed as dist
 from torch.distributed.tensor import DTensor, distribute_tensor
 
-from ..base.files import sync_descriptor
+from ..api.defects import Defect
+from ..api.v1alpha1.defects import SITE_STATE_LOST
+from ..base.files import sync_descriptor, sync_folder
+from ..client.outbound.withheld import LOST_KEEP
 from ..model import FLModel
 from ..tensors.precision import KEEP
 from . import weights
@@ -94,6 +97,7 @@ class ShardedExchange(ModelExchange):
             torch.save(state, file)
             file.flush()
             sync_descriptor(file.fileno())
+        sync_folder(path.parent)
         dist.barrier()  # no result counts before every rank has its file
         return {"round": number, "layout": self._describe_layout()}
 
@@ -105,6 +109,10 @@ class ShardedExchange(ModelExchange):
             self._warn_of_other_layout()
             return None
         path = self._file(keep["round"])
+        if lacking := _find_ranks(not path.exists()):
+            cause = f"{LOST_KEEP}; {self.client.config.work} lacks it for the ranks {lacking}"
+            self.client.report_defect(Defect(SITE_STATE_LOST, cause))
+            return None
         saved = set(path.parent.iterdir())
         for stale in saved - set(sorted(each for each in saved if each <= path)[-_SAVED:]):
             stale.unlink()
@@ -132,6 +140,13 @@ def _scatter(whole: torch.Tensor | None, own: torch.Tensor) -> None:
         own.to_local().copy_(distribute_tensor(value, own.device_mesh, own.placements, src_data_rank=None).to_local())
     else:
         own.copy_(value)
+
+
+def _find_ranks(applies: bool) -> list[int]:
+    """Return the ranks that have passed True."""
+    found: list[Any] = [None] * dist.get_world_size()
+    dist.all_gather_object(found, applies)
+    return [rank for rank, each in enumerate(found) if each]
 
 
 def _of_rank_0(value: Any) -> Any:

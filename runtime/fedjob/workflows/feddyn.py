@@ -57,6 +57,6 @@ def server(peers: ServerPeers, s: State, w: FedDyn) -> Iterator[State]:
         h = moved(s.h, -o.alpha * len(updates) / n, minus(average, received(updates)))  # h - α/N Σ (w_k - w_t)
         precise = moved(average, 1, minus(s.model, received(updates)))  # with the bits that 16-bit sites do not get
         model = with_buffers(with_frozen(moved(precise, -1 / o.alpha, h), s.model, updates), average, o.buffers)
-        s = State(t + 1, h, model, s.since, [] if state_is_lost(updates) else s.sites)
+        s = State(t + 1, h, model, s.since, [] if state_is_lost(peers, updates) else s.sites)
         yield s
     yield from final_evaluation(peers, s, w.rounds, w.options)

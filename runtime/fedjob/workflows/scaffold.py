@@ -63,6 +63,6 @@ def server(peers: ServerPeers, s: State, w: Scaffold) -> Iterator[State]:
         if told := moving(updates):  # c + Σ Δc_i / N = c - |S|/N c - Σ (y_i - x) / (K_i η N)
             dy = minus(mean(told, "params", by=_per_rate), x)
             c = moved(moved(c, -len(told) / n, c), -sum(map(_per_rate, told)) / n, dy)
-        s = State(t + 1, model, c, s.since, [] if state_is_lost(updates) else s.sites)
+        s = State(t + 1, model, c, s.since, [] if state_is_lost(peers, updates) else s.sites)
         yield s
     yield from final_evaluation(peers, s, w.rounds, w.options)

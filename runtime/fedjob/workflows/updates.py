@@ -7,12 +7,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from ..api import Workflow
+from ..api.defects import Defect
+from ..api.v1alpha1.defects import SITE_STATE_LOST
 from ..api.v1alpha1.workflows.shared import DriftOptions
 from ..base.text.formatting import round_text
 from ..model.task_kinds import EVALUATE, TRAIN, TaskKind, table
 from ..telemetry.records import Details
 from .aggregation import shares
-from .peers import Message, Peers
+from .peers import Message, Peers, ServerPeers
 from .sampling import sample
 from .steps import drift
 
@@ -50,15 +52,16 @@ def moving(updates: Sequence[Message]) -> list[Message]:
     return [update for update in updates if total_rate(update)]
 
 
-def state_is_lost(updates: Sequence[Message]) -> bool:
-    """Return whether a site has lost its state, and warn if so.
+def state_is_lost(peers: ServerPeers, updates: Sequence[Message]) -> bool:
+    """Return whether a site has lost its state. Raises JobFailed unless the job accepts that.
 
     The server's mean of the states then has a term that no site cancels, and would bias all later rounds.
+    Only a site of fedjob 0.5 sends such an update to a job that does not accept it.
     """
-    if lost := [update.sender for update in updates if update.meta.get(STATE_LOST) is True]:
-        log.warning(
-            "%s: %s lost the workflow's state; resetting it at all sites (pods.stateClaim of a SitePolicy keeps it)",
-            round_text(updates[0].round),
-            ", ".join(lost),
-        )
-    return bool(lost)
+    lost = [update.sender for update in updates if update.meta.get(STATE_LOST) is True]
+    if not lost:
+        return False
+    peers.require_accepted(*(Defect(SITE_STATE_LOST, f"{site} has lost the workflow's state", site) for site in lost))
+    where = round_text(updates[0].round)
+    log.warning("%s: %s lost the workflow's state; resetting it at all sites", where, ", ".join(lost))
+    return True

@@ -135,10 +135,10 @@ def test_data_on_the_state_claim_keeps_its_group_and_mode(cluster):
     assert not scan.with_name("cache").exists()
 
 
-def test_a_state_claim_that_the_script_cannot_write_to_is_reported(cluster):
+def test_a_script_without_state_needs_no_writable_state_claim(cluster):
     local_volume(cluster, "closed", 0o644).parent.chmod(0o755)
-    job = train(cluster, "warned", [{"name": "closed", "claim": "closed"}], state_claim="closed")
-    assert [warning["reason"] for warning in job.raw["status"]["progress"]["warnings"]] == ["StateNotRestored"]
+    job = train(cluster, "stateless", [{"name": "closed", "claim": "closed"}], state_claim="closed")
+    assert not job.raw["status"]["progress"].get("warnings")
 
 
 def test_a_script_reaches_the_nodes_dns_cache_and_no_other_server(cluster):

@@ -424,8 +424,7 @@ def test_a_failed_job_with_masks_and_noise_pays_only_for_added_rounds_and_an_add
         assert (3, 4) in private_job.records(far.cluster.volume(remote_site.NAMESPACE, "state"))
         spent = {each["site"]: float(each["epsilon"]) for each in job.raw["status"]["progress"]["privacy"]["spent"]}
         assert spent == pytest.approx(dict.fromkeys(HOSPITALS, 3.4) | {FAR: 2.55}, abs=0.01)
-        assert warnings_of(job).keys() == {"NoiseDominates", "StateNotRestored"}
-        assert "other code under differential privacy" in warnings_of(job)["StateNotRestored"]["message"]
+        assert warnings_of(job).keys() == {"NoiseDominates"}
 
 
 @pytest.mark.nightly

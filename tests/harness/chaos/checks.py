@@ -95,7 +95,7 @@ def _left_behind(job: Federation) -> Iterable[str]:
         yield f"left in state/: {sorted(state)}"
     bases = 0 if job.shape.params == "Full" else 1  # the base of a site's next difference
     for site in job.state.glob("sites/*"):
-        kept = sorted(p.name for p in site.iterdir() if p.name not in ("formats.json", "residual"))
+        kept = sorted(p.name for p in site.iterdir() if p.name not in ("formats.json", "results.json", "residual"))
         residuals = sorted(p.name for p in site.glob("residual/*"))  # a local run may get more rounds
         if len(residuals) > 3 or not all(name.startswith("keep-") for name in residuals):
             yield f"left in state/sites/{site.name}/residual: {residuals}"

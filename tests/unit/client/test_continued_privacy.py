@@ -11,7 +11,7 @@ import pytest
 
 import fedjob
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import FedAvg
+from fedjob.api import Acceptance, FedAvg
 from fedjob.api.config import Charged, ServerConfig
 from fedjob.client.peers.identity import OwnKey
 from fedjob.jobfile import validate
@@ -92,14 +92,17 @@ def test_a_mended_script_keeps_the_count_and_the_update_but_gets_nothing_without
     continuing(monkeypatch, lambda _: shared["a"], mended)
     dying_in_round_2(monkeypatch, 3)
     with tapped(**shared if begins_shared else {}) as wire:
-        result = testing.run(FedAvg(rounds=3), MODEL, {"a": train}, privacy=privacy(metrics="Send"))
+        testing.run(
+            FedAvg(rounds=3),
+            MODEL,
+            {"a": train},
+            privacy=privacy(metrics="Send"),
+            accept=[Acceptance(reason="SiteStateLost")],
+        )
     assert [(each.round, each.counted) for each in wire.releases] == [(0, 1), (1, 2), (1, 2), (1, 2), (2, 3)]
     assert len({each.data for each in wire.releases}) == 3
     assert [SECRET in each.header for each in wire.releases] == [True, True, True, False, True]
-    assert (kept, [each.reason for each in result.warnings]) == (
-        [False, True, False],
-        ["NoiseDominates", "StateNotRestored"],
-    )
+    assert kept == [False, True, False]
     assert stored
     assert not any(SECRET.encode() in each for each in stored)
 

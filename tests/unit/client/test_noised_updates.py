@@ -154,7 +154,7 @@ def test_feddyn_with_little_noise_gives_the_model_of_feddyn():
 
 def telling(got):
     fedjob.log(SECRET, 1.0)
-    fedjob.client.joined().warn("OptimizerReset", SECRET)
+    fedjob.client.joined().warn("ReferenceUnchecked", SECRET)
     if got.current_round == 1:
         raise testing.Decline(f"b: NotFinite: {SECRET}")
     return FLModel(params=got.params if got.current_round == 0 else None, metrics={SECRET: 1}, meta={"num_examples": 7})
@@ -172,7 +172,7 @@ def test_metrics_and_texts_leave_only_if_the_job_sends_them_but_never_a_count(me
             examples=dict.fromkeys(sites, 50),
         )
     left, series = b"".join(wire.texts), wire.sites["a"].counters
-    told = [SECRET.encode() in left, b"OptimizerReset" in left, b"NotFinite" in left]
+    told = [SECRET.encode() in left, b"ReferenceUnchecked" in left, b"NotFinite" in left]
     assert told + [SECRET in repr(vars(each)) for each in (series.logged, series.scores)] == [bool(metrics)] * 5
     assert [record.sites["a"].examples for record in (result.history[0], result.history[2])] == [50, 50]
     assert b'"num_examples": 7' not in left

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from fedjob.api.config import Report, ServerConfig
 from fedjob.cluster.control.resume import mind_site_state
 from fedjob.cluster.errors import ClusterError
 from fedjob.jobfile import site_state, validate
-from fedjob.server.state import attempts
-from fedjob.server.state.warnings import WARNINGS_FILE, Warnings
 
 SECRET = [{"name": "TOKEN", "valueFrom": {"secretKeyRef": {"name": "tracking", "key": "token"}}}]
 NOISE = {"privacy": {"differential": {"unit": "Site", "epsilon": 3}}, "model": {"initial": {"object": "a:b"}}}
@@ -57,15 +53,3 @@ def test_a_change_is_refused_only_if_it_may_lose_the_model(capsys: pytest.Captur
     for before in (job(**SWARM), job(failure="a: ModelLost: no holder", **SWARM)):
         mind_site_state(before, other)
         assert "with other data" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize("on_a_cluster", [True, False])
-def test_the_server_warns_of_it(tmp_path: Path, on_a_cluster: bool) -> None:
-    (tmp_path / "checkpoint").mkdir()
-    (tmp_path / "checkpoint" / "checkpoint.json").touch()
-    report = Report.model_construct() if on_a_cluster else None
-    for number, raw in enumerate((job(), job({"data": "mri"})), 1):
-        fields = {"job": parsed(raw), "attempt": number, "run": tmp_path, "state": tmp_path, "report": report}
-        attempts.begin(ServerConfig.model_construct(**fields))
-    reasons = [each.reason for each in Warnings(tmp_path / WARNINGS_FILE).shown()[0]]
-    assert reasons == ["StateNotRestored"] * on_a_cluster

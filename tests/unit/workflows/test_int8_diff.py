@@ -12,7 +12,7 @@ import pytest
 
 from fedjob import FLModel, LocalProtocolError, ParamsType
 from fedjob.algorithms import WORKFLOWS
-from fedjob.api import Exchange, Filter
+from fedjob.api import Acceptance, Exchange, Filter
 from fedjob.testing import Client, Crash, Faults, Result, run
 from harness.quadratics import error, pushing, workflow
 
@@ -144,9 +144,7 @@ def test_a_pod_deletes_its_residuals_once_the_job_is_complete(tmp_path: Path, mo
     assert [len(list(tmp_path.glob(f"site-{site}/residual/*"))) for site in ("pod", "local")] == [0, 3]
 
 
-def test_a_lost_residual_costs_one_rounding(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_accepted_loss_of_a_residual_costs_one_rounding(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
 
     def erases(received: FLModel) -> FLModel:
@@ -154,6 +152,7 @@ def test_a_lost_residual_costs_one_rounding(
             path.unlink()
         return pushing(STEPS[0])["s0"](received)
 
-    result = run(workflow("FedAvg", 10), START, {"a": erases}, exchange=INT8)
+    result = run(
+        workflow("FedAvg", 10), START, {"a": erases}, exchange=INT8, accept=[Acceptance(reason="SiteStateLost")]
+    )
     assert 0.7 * LEVEL < error(result, 10 * STEPS[0]) < 1.2 * LEVEL
-    assert sum("found no residual" in line for line in caplog.messages) == 1

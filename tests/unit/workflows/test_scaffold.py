@@ -11,10 +11,12 @@ import pytest
 from numpy.testing import assert_allclose
 
 from fedjob import FLModel
-from fedjob.api import Exchange, Filter
+from fedjob.api import Acceptance, Exchange, Filter
 from fedjob.errors import RemoteProtocolError
 from fedjob.testing import Faults, run
 from harness.quadratics import START, Site, at_least, error, optimum, sites, workflow
+
+ACCEPT = [Acceptance(reason="SiteStateLost")]
 
 
 def assert_balanced(clients: dict[str, Site], t: int, tolerance: float = 1e-13) -> None:
@@ -80,7 +82,7 @@ def test_the_variates_follow_what_was_sent_after_filters_and_rounding(exchange: 
 
 @pytest.mark.parametrize("name", ["SCAFFOLD", "FedDyn"])
 @pytest.mark.parametrize("lost", ["keep-*", "keep-000001-*"], ids=["all", "the last"])
-def test_a_lost_state_restarts_all_states(
+def test_an_accepted_loss_restarts_all_states(
     name: str, lost: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
@@ -92,10 +94,10 @@ def test_a_lost_state_restarts_all_states(
         return clients["s0"](received)
 
     faults = Faults(silent={"s1": frozenset({2}), "s2": frozenset({2})})
-    result = run(at_least(1, workflow(name, 7)), START, {**clients, "s0": erases}, faults=faults)
+    result = run(at_least(1, workflow(name, 7)), START, {**clients, "s0": erases}, faults=faults, accept=ACCEPT)
     assert result.file == run(workflow(name, 3), {"w": clients["s0"].seen[4][0]}, sites()).file
-    assert [line for line in caplog.messages if "state" in line] == [
-        "round 4: s1, s2 lost the workflow's state; resetting it at all sites (pods.stateClaim of a SitePolicy keeps it)"
+    assert [line for line in caplog.messages if "resetting" in line] == [
+        "round 4: s1, s2 lost the workflow's state; resetting it at all sites"
     ]
 
 

@@ -27,6 +27,8 @@ class DefectKind:
     weakens_protection: bool = False
 
 
+SITE_STATE_LOST: Final = "SiteStateLost"
+
 KINDS: Final[Mapping[str, DefectKind]] = {
     # Training
     "ModelNotLoaded": DefectKind(
@@ -36,6 +38,10 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     "ModelUnchanged": DefectKind(
         "No update of any site has changed the model.",
         "Send the model that the script trains, check its optimizer and learning rate, and start a new job.",
+    ),
+    SITE_STATE_LOST: DefectKind(
+        "A site has lost state that it kept between rounds, such as an optimizer's, or has only an older copy.",
+        "Restore the site's state directory, on a cluster from a copy of pods.stateClaim, and resume the job.",
     ),
     # Weights and metrics
     "ExamplesNotStated": DefectKind(

@@ -227,8 +227,10 @@ class Gate(Layer):
     def _report_defect(self, defect: wire.SiteDefect) -> None:
         if defect.reason not in KINDS:  # a script could put any text there
             raise LocalProtocolError(f"{defect.reason!r} is not the reason of a defect")
-        if self._config.withhold_words or self._config.only_noised:
+        if self._config.only_noised:
             defect = wire.SiteDefect(reason=defect.reason)
+        elif self._config.withhold_words:
+            defect = wire.SiteDefect(reason=defect.reason, message=withheld.defect_text(defect.message))
         self._audit.record("warning", round=self.counters.round, reason=defect.reason)
         self._releases.add(Purpose.WARNING, SERVER_NAME, self.counters.round, defect.ByteSize())
         self._inner.send_event(wire.Upward(log=wire.Log(defect=defect)))

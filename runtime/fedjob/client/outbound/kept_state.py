@@ -7,11 +7,15 @@ was killed while it sent, continues from where the global model does.
 
 from __future__ import annotations
 
+import errno
 import logging
 import mmap
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from ...api.endings import STATE_UNWRITABLE
 from ...base.files import sync_file, sync_folder
 from ...errors import StateError
 from ...tensors.safetensors import view
@@ -21,6 +25,7 @@ from ...transport.wire import wire_pb2 as wire
 
 _SAVED = 2  # a server that has lost power may go back by one round
 _MAPPED_BYTES = 16 << 20  # a smaller file is read, because a mapping holds a file descriptor
+_UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
 log = logging.getLogger("fedjob")
 
 
@@ -34,10 +39,11 @@ def save(folder: Path, key: wire.Key, state: Any) -> None:
 
 def save_tree(folder: Path, key: wire.Key, state: Tree) -> None:
     """Save a state that goes with the result of a task of the server, block by block. Raises as `save` does."""
-    folder.mkdir(parents=True, exist_ok=True)
-    drop(folder, key)
-    saved = write(folder / "keep.safetensors", state)
-    saved.path.rename(folder / f"{_stem(key)}{saved.digest}")
+    with explain_errors():
+        folder.mkdir(parents=True, exist_ok=True)
+        drop(folder, key)
+        saved = write(folder / "keep.safetensors", state)
+        saved.path.rename(folder / f"{_stem(key)}{saved.digest}")
 
 
 def link(folder: Path, key: wire.Key, state: TensorFile) -> None:
@@ -66,19 +72,21 @@ def load(folder: Path, counted: int) -> Any | None:
     return values(file.path) if file else None
 
 
-def doubt(folder: Path, counted: int, *, late: bool) -> str:
-    """Return what is wrong with the state that `load` has just returned; "" if it is that of the last result.
+def find_round(folder: Path, counted: int) -> int:
+    """Return the round, from 1, of the newest state that has counted; 0 without one. Reads no file."""
+    rounds = (_round_of(path) + 1 for path in folder.glob("keep-*"))
+    return max((number for number in rounds if number <= counted), default=0)
 
-    late: a result may count in a later round than that of its task.
-    """
-    rounds = max((int(path.name.split("-")[1]) + 1 for path in folder.glob("keep-*")), default=0)
-    if rounds >= counted or (rounds and late):
-        return ""
-    found = f"continues from the state that it kept in round {rounds}" if rounds else "has lost the state that it kept"
-    return (
-        f"the script {found}, although the site has trained up to round {counted}; state outlives a pod only on "
-        "pods.stateClaim, and with the same data and secrets"
-    )
+
+@contextmanager
+def explain_errors() -> Iterator[None]:
+    """Add the remedy to an OSError from a full or unwritable state directory."""
+    try:
+        yield
+    except OSError as e:
+        if e.errno not in _UNWRITABLE:
+            raise
+        raise OSError(e.errno, f"{e.strerror}: {STATE_UNWRITABLE}") from e
 
 
 def loaded_path(folder: Path) -> Path:
@@ -100,17 +108,21 @@ def last_file(folder: Path, counted: int) -> TensorFile | None:
     counted: number of rounds up to that of the last result that counted.
     """
     saved = sorted(folder.glob("keep-*"))
-    usable = [path for path in saved if int(path.name.split("-")[1]) < counted][-_SAVED:]
+    usable = [path for path in saved if _round_of(path) < counted][-_SAVED:]
     for path in saved:
         if path not in usable:
             path.unlink()
     for path in reversed(usable):
         try:
             return open_tensor_file(path, path.name.rpartition("-")[2])
-        except StateError as e:  # after a power cut
+        except StateError as e:
             log.warning("lost the state of a round: %s", e)
             path.unlink(missing_ok=True)
     return None
+
+
+def _round_of(path: Path) -> int:
+    return int(path.name.split("-")[1])
 
 
 def _stem(key: wire.Key) -> str:

@@ -57,14 +57,24 @@ def shift(task: wire.Task, control: Mapping[str, Any], config: SiteConfig) -> di
     return {"shift": own or control, "lost": lost}
 
 
-def _state(task: wire.Task, config: SiteConfig) -> tuple[Mapping[str, Block], bool]:
-    """Return the site's state, empty if it is zero, and whether it is lost."""
+def is_lost(task: wire.Task, config: SiteConfig) -> bool:
+    """Return whether the site lacks the state for a task. Raises as `shift` does."""
+    return _is_expected(task) and kept_state.find_round(config.work / FOLDER, task.counted) < task.counted
+
+
+def _is_expected(task: wire.Task) -> bool:
+    """Return whether a result of this site has counted since the states of all sites were zero."""
     header = read_header(task.header)
     since = header.meta.get(SINCE) if isinstance(header, Header) else None
     if not isinstance(since, int):
         raise RemoteProtocolError(f"invalid task from the server: its meta has no round in {SINCE!r}")
+    return bool(task.counted > since)
+
+
+def _state(task: wire.Task, config: SiteConfig) -> tuple[Mapping[str, Block], bool]:
+    """Return the site's state, empty if it is zero, and whether it is lost."""
+    expected = _is_expected(task)
     kept = kept_state.load(config.work / FOLDER, task.counted)
-    expected = task.counted > since
     if expected and kept is not None and kept["round"] == task.counted - 1:
         return kept["state"], False
     return {}, expected

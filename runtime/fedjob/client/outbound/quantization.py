@@ -5,7 +5,6 @@ The residual is kept as a script's state is: written before the update leaves, a
 
 from __future__ import annotations
 
-import logging
 import shutil
 
 from ...api.config import SiteConfig
@@ -23,7 +22,6 @@ from ..filters.stage import Update
 from . import kept_state
 
 FOLDER = "residual"  # within the site's work folder
-log = logging.getLogger("fedjob")
 
 
 def applies(task: wire.Task, config: SiteConfig) -> bool:
@@ -44,10 +42,6 @@ def quantized(
     folder = config.work / FOLDER
     kept_state.drop(folder, task.key)  # of a killed process; it would count if an earlier task of this round has
     residual = kept_state.last_file(folder, task.counted)
-    if residual is None and task.counted:
-        log.warning(
-            "found no residual of the last update; starting from zero (pods.stateClaim of a SitePolicy keeps it)"
-        )
     feedback = Feedback(residual, config.traits.keeps_momentum) if residual else None
     way = stages(config.filters, config.wire_dtype, differs=True, packs=True, feedback=feedback)
     plain, update = passed(params, kind, received, way, exact)

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...base.failure import Failure
 from ...model.task_kinds import ADDED, AT_REST, TaskKind
-from ...telemetry.warnings import REJECTION_CAUSES, TRAINED_AGAIN
+from ...telemetry.warnings import OPTIMIZER_RESET, REJECTION_CAUSES, STATE_NOT_RESTORED, TRAINED_AGAIN
 from ...workflows.decentralized import leader
 from ...workflows.decentralized.lockstep import BAD_BATCH, INTERRUPTED
 from ...workflows.updates import STATE_LOST
@@ -27,12 +27,23 @@ NOT_ANSWERED = (
     "the loop keeps getting the same task; answer every task, evaluations too, with fedjob.send or fedjob.skip inside "
     "the loop (a patched trainer answers in fit() or train())"
 )
+RESET = (
+    "an optimizer, a schedule or personal layers have started afresh, so the model differs from that of an undisturbed "
+    "job: the script has restarted and does not send that state as keep, or a trainer's saved state no longer fits"
+)
+UNSAVED_CALLBACK = (
+    "a callback of the trainer starts afresh in a new process, as its state cannot be saved; return only plain values "
+    "and tensors from it"
+)
+LOST_KEEP = "the site has lost the state that its script kept (keep, or a trainer's optimizer and personal layers)"
+LOST_WORKFLOW_STATE = "the site has lost its state of the workflow (the correction of SCAFFOLD or FedDyn)"
+LOST_RESIDUAL = "the site has lost the state of Int8Diff (the residual of its last update)"
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 WARNINGS = REJECTION_CAUSES | frozenset({
     "GpuUnusable", "ValuesDropped",
     "ScoresIncomplete",
-    "OptimizerReset", "StateNotRestored",
+    OPTIMIZER_RESET, STATE_NOT_RESTORED,
     "TooManyWarnings", "TrainedAgain",
     "TaskNotAnswered",
     "ReferenceUnchecked",
@@ -41,7 +52,10 @@ WARNINGS = REJECTION_CAUSES | frozenset({
 """Reasons of the warnings that fedjob itself gives at a site."""
 _FIXED_WARNINGS = {
     "TaskNotAnswered": NOT_ANSWERED,
+    OPTIMIZER_RESET: RESET,
+    STATE_NOT_RESTORED: UNSAVED_CALLBACK,
 }
+_FIXED_DEFECTS = (LOST_KEEP, LOST_WORKFLOW_STATE, LOST_RESIDUAL)
 WARNINGS_UNDER_NOISE = dict.fromkeys([*REJECTION_CAUSES, "GpuUnusable"], UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     **_FIXED_WARNINGS,
@@ -84,6 +98,11 @@ def warning_reason(reason: str) -> str:
 def warning_text(reason: str) -> str:
     """Return the fixed text that replaces the message of a warning."""
     return _FIXED_WARNINGS.get(reason, TEXT)
+
+
+def defect_text(text: str) -> str:
+    """Return the fixed sentence with which the message of a defect begins; "" if it has none."""
+    return next((fixed for fixed in _FIXED_DEFECTS if text.startswith(fixed)), "")
 
 
 def refusals(header: str) -> str:

@@ -140,6 +140,11 @@ class FirstRank(Rank):
         return messages.announce(task, Header(meta=meta), {"params": flatten({})})
 
     def _prepare_task(self, task: wire.Task) -> wire.Task | None:
+        for observer in self._observers:
+            observer.on_arrival(task)
+        if self._is_held_back():  # a layer may answer the task without the script
+            self._await_failure()
+            return None
         for layer in self._layers:
             prepared = layer.prepare_task(task)
             if prepared is None:

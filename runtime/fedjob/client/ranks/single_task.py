@@ -26,7 +26,7 @@ from ..connection import Take
 from ..layer import Layer
 from ..messages import Announcement, Memory, Result
 from ..observer import Warn
-from ..outbound import kept_state
+from ..observers.lost_state import LostStateCheck
 from ..session import Session
 from ..warnings import SiteWarnings
 from ..weights.module_watch import ModuleWatch
@@ -39,11 +39,12 @@ def take_task(
 ) -> None:
     """Give a session the task in a folder. Raises ConfigError if that cannot be read."""
     try:
-        connection = _FolderConnection(TaskFolder(path), config.work)
+        connection = _FolderConnection(TaskFolder(path))
     except OSError as e:
         raise ConfigError(f"cannot read the task in {path}: {e.strerror}; it may have been cancelled") from e
 
     session.observers += assemble_script_checks(config, warn, warnings, module_watch)
+    session.observers.append(LostStateCheck(config, module_watch, warnings.report_defect, has_residuals=False))
 
     stack = Stack((Layer(connection),), gate=None, keyring=None)
     session.rank = _SingleTaskRank(
@@ -82,11 +83,10 @@ class _SingleTaskRank(FirstRank):
 
 
 class _FolderConnection:
-    """A `Connection` with one task and no other party. work: the folder of the script's kept state."""
+    """A `Connection` with one task and no other party."""
 
-    def __init__(self, folder: TaskFolder, work: Path) -> None:
+    def __init__(self, folder: TaskFolder) -> None:
         self._folder = folder
-        self._work = work
         self._is_done = False
         self.task = folder.begin()
         self.counters = ClientCounters()
@@ -99,7 +99,6 @@ class _FolderConnection:
         self._folder.read_part(self.task, part.name, take)
 
     def submit(self, announce: wire.Announce, parts: Sequence[Encoder]) -> wire.Verdict:
-        kept_state.sync(self._work, announce.key)
         self._folder.write_answer(announce, parts)
         return wire.Verdict(accepted=True)
 

@@ -193,4 +193,3 @@ def mind_site_state(before: Raw, after: Raw) -> None:
         raise ClusterError(f"{site_state.warning(lost)}. The only copies of the model may be there; {todo}")
     if lost:
         notify(site_state.warning(lost))
-    notify("a site keeps its script's state only if its SitePolicy has pods.stateClaim")

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from ...api.defects import MOST_NAMES, Defect, explain, find_unaccepted, is_accepted
 from ...api.result import Absence, JobResult
-from ...api.v1alpha1.defects import KINDS
+from ...api.v1alpha1.defects import KINDS, SITE_STATE_LOST
 from ...errors import JobFailed, PeerFailed
 from ...model.header import Header
 from ...model.inputs import Inputs
@@ -256,9 +256,11 @@ class Coordinator:
             self._fail_for_script(defect)
 
     def _fail_for_script(self, defect: Defect) -> None:
-        if not is_accepted(self.limits.accept, defect):
-            # All sites run the same script, so an entry for this site alone would only move the failure to the next.
-            self._monitor.fail(explain([replace(defect, site="")], self.limits.accept))
+        if is_accepted(self.limits.accept, defect):
+            return
+        # All sites run the same script, so an entry for this site alone would only move the failure to the next.
+        site = defect.site if defect.reason == SITE_STATE_LOST else ""
+        self._monitor.fail(explain([replace(defect, site=site)], self.limits.accept))
 
     def compare_inputs(self, site: str, inputs: Inputs) -> None:
         """Fail the job if the inputs of a site's model differ from another site's. Call it with the lock."""

@@ -21,7 +21,6 @@ from ...api.v1alpha1.defects import KINDS
 from ...base.files import atomic_write, remove_temporary
 from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
-from ...jobfile import site_state
 from ...jobfile.changes import Change, Repeats, changes, explain_refusals, repeated
 from ...model.task_kinds import TRAIN
 from ...privacy import attempt_settings
@@ -32,7 +31,7 @@ from ...telemetry.table_csv import DERIVED_FILES, TABLES_FILE
 from . import opened_round, sent_tasks
 from .job_record import JobRecord
 from .journal import Journal
-from .warnings import WARNINGS_FILE, Warnings
+from .warnings import WARNINGS_FILE
 
 FILE = "attempt.json"
 _CHECKPOINT = "checkpoint"
@@ -119,8 +118,6 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
         what = "OpenRound"  # any of its updates may have the defect
     if what:
         _repeat(config, what, last)
-    if last is not None and config.report and (lost := site_state.losses(last.job.spec, config.job.spec)):
-        _warn_of_lost_state(config, lost)  # only on a cluster: the sites of a local run have one folder each
     began_again = what == "AllRounds" or (last is not None and last.began_again)
     write(config.state, Attempt(config.attempt, config.job, _join_workflow_code(config), began_again, scripts, earlier))
 
@@ -202,13 +199,6 @@ def _privacy_until_now(config: ServerConfig, last: Attempt | None) -> attempt_se
     if not has_begun:
         return last.earlier_privacy or {}
     return attempt_settings.merge(_privacy_before(last), attempt_settings.of_job(last.job.spec))
-
-
-def _warn_of_lost_state(config: ServerConfig, lost: dict[str, str]) -> None:
-    if any(config.state.glob(f"{_CHECKPOINT}/*")):
-        warnings = Warnings(config.state / WARNINGS_FILE)
-        warnings.add("StateNotRestored", f"since attempt {config.attempt}, {site_state.warning(lost)}")
-        warnings.save()
 
 
 def _note_defect(state: Path, last: Attempt) -> Attempt:
