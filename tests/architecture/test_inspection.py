@@ -13,6 +13,7 @@ from harness.sources import SOURCES, nodes, offenders
 INSPECTORS = {
     "runtime/fedjob/base/heap.py": "the heap, on behalf of the others",
     "runtime/fedjob/client/observers/overwritten_model.py": "the heap, for a copy of an overwritten global model",
+    "runtime/fedjob/client/weights/carried_state.py": "the heap, for the optimizers that a restart has reset",
     "runtime/fedjob/client/weights/engines.py": "the heap, for the engines and partitioned parameters of DeepSpeed",
     "runtime/fedjob/client/weights/stale_copies.py": "the heap, for the module that holds the received model",
     "runtime/fedjob/client/weights/module_buffers.py": "the heap, for the buffers of modules",

@@ -38,6 +38,7 @@ WRITERS = {
     "runtime/fedjob/client/process/first_error.py": "the termination message, for a supervisor that lives",
     "runtime/fedjob/client/outbound/audit.py": "in a cluster, forced to disk before the data leaves; a torn line is dropped",
     "runtime/fedjob/privacy/differential_privacy/site/noised_updates.py": "synced before the record that names them, and before they leave",
+    "runtime/fedjob/client/observers/restart.py": "a hint, whose loss costs at most a warning",
     "runtime/fedjob/client/outbound/folder_lock.py": "a lock",
     "runtime/fedjob/client/outbound/kept_state.py": "a site's state, forced to disk before its result is sent",
     "runtime/fedjob/client/peers/held_files.py": "models at a site: named by digest, forced to disk before the job relies on them",

@@ -23,6 +23,7 @@ from .observers.metrics import Metrics
 from .observers.overwritten_model import OverwriteCheck
 from .observers.repeated_update import RepeatedUpdateCheck
 from .observers.residuals import ResidualCleanup
+from .observers.restart import RestartCheck
 from .observers.tensors import BufferCheck, IntegerCheck
 from .observers.training import TrainingCheck
 from .outbound.gate import Gate
@@ -127,6 +128,7 @@ def assemble_script_checks(
         BufferCheck(config, warnings.report_defect),
         IntegerCheck(config, module_watch),
         TrainingCheck(config, module_watch),
+        RestartCheck(config, module_watch, warn),
     ]
     if config.traits.has_global_model and not config.traits.trains_freely:
         checks.append(OverwriteCheck(config, warnings.report_defect))

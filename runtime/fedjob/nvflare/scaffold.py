@@ -23,6 +23,7 @@ import torch
 from .. import client as api
 from ..client import *  # noqa: F403  # the whole API, but for `receive` and `send`
 from ..client import __all__ as _api
+from ..telemetry.warnings import OPTIMIZER_RESET
 from . import AlgorithmConstants
 
 __all__ = [*_api, "PTScaffoldHelper", "get_lr_values"]
@@ -38,6 +39,7 @@ def receive(timeout: float | None = None, *, into: Any = None) -> api.FLModel | 
     if model is not None and model.meta is not None:
         if not _own:
             _own.update(_zeros(model.params))
+            _warn_after_restart()
         model.meta[AlgorithmConstants.SCAFFOLD_CTRL_GLOBAL] = model.optimizer_params or _zeros(model.params)
     return model
 
@@ -107,6 +109,12 @@ class PTScaffoldHelper:
     def get_delta_controls(self) -> Controls:
         """Return the last change of c_i, for `meta`."""
         return self._change
+
+
+def _warn_after_restart() -> None:
+    client = api.joined()
+    if client._require_task().counted and client.get_task_name() == "train":
+        client.warn(OPTIMIZER_RESET, "a restart has reset the site's control variate; the workflow SCAFFOLD keeps it")
 
 
 def _zeros(params: Mapping[str, torch.Tensor]) -> Controls:

@@ -135,6 +135,13 @@ def test_a_weakness_of_secure_aggregation_is_stated(reason: str, tmp_path: Path)
     assert "hospital-b" not in card
 
 
+def test_a_reset_is_stated_without_its_site(tmp_path: Path) -> None:
+    assert "lost training state" not in card_of(copy_run(tmp_path / "sound"))
+    card = card_of(copy_run(tmp_path, warnings=[{"reason": "OptimizerReset", "message": "at hospital-b"}]))
+    assert "lost training state" in card
+    assert "hospital-b" not in card
+
+
 def test_a_metric_states_how_many_sites_it_covers() -> None:
     run = read_run(FINISHED, lambda *_: None)
     metrics = {"loss": 0.5, "dice": 0.25}

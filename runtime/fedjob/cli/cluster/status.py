@@ -18,6 +18,7 @@ from ...cluster.events import Event, JobStatus, listening
 from ...cluster.jobs import Raw, find, verdict
 from ...cluster.printer import Printer
 from ...cluster.status import next_steps
+from ...cluster.status.job_view import describe_resets
 from ...cluster.status.operator_health import neglect
 from ...cluster.status.views import render
 from ...cluster.status.waiting import await_end
@@ -62,6 +63,8 @@ async def until_the_end(cluster: Connection, job: Raw, *, watch: bool, seconds: 
         say(e, err=True)
         return e.exit_code
     is_complete, outcome = verdict(job) or (False, "")
+    for line in () if watch else describe_resets(job):
+        say(line, err=True)
     is_on_screen = watch and screen.is_terminal and not is_complete
     say(f"{job['metadata']['name']}: {'Failed' if is_on_screen else one_line(outcome)}", err=True)
     for step in next_steps.lines(job):

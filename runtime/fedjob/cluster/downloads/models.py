@@ -31,6 +31,7 @@ from ..client import Connection
 from ..errors import ClusterError, JobStateError, TargetExists
 from ..events import notify, transferring
 from ..jobs import Raw, has_global_model, publishes, verdict
+from ..status.job_view import describe_resets
 from ..status.next_steps import call, has_checkpoint
 from ..status.views import line
 from ..volumes.download import fetch, part_of, settle
@@ -66,9 +67,11 @@ async def download_model(
 
 
 def warn_of_missing_sites(job: Raw) -> None:
-    """Report the sites that a job's result lacks, if any."""
+    """Report the sites that a job's result lacks, and those that have trained on without their state."""
     if missing := missing_sites.find_in_resource(job):
         notify(f"warning: {missing_sites.describe(missing)}; for the cause, run: {call('status', job)}")
+    for warning in describe_resets(job):
+        notify(warning)
 
 
 def check_published(job: Raw) -> None:

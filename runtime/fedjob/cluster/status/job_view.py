@@ -13,6 +13,7 @@ from ...base.text.sanitize import one_line
 from ...telemetry import contribution, missing_sites, privacy
 from ...telemetry.missing_sites import MissingSite
 from ...telemetry.records import Contribution, InitialModel, PrivacyStatus, from_json
+from ...telemetry.warnings import RESETS
 from ...trust.approvals.study import Description, describe_study
 from .repetition import Shown
 
@@ -235,6 +236,11 @@ def _waits_for_its_turn(job: Raw) -> bool:
 def _ready(job: Raw) -> bool:
     conditions = (job.get("status") or {}).get("conditions") or ()
     return any(c["type"] == "ServerReady" and c["status"] == "True" for c in conditions)
+
+
+def describe_resets(job: Raw) -> list[str]:
+    """Return the lines of the warnings that a site has trained on without some of its state."""
+    return [line for (reason, _), line in _warnings(job).items() if reason in RESETS]
 
 
 def _warnings(job: Raw) -> dict[tuple[str, str], str]:

@@ -20,6 +20,7 @@ from ...telemetry import missing_sites
 from ...telemetry.coverage import describe_interval, may_score_own_weights, metric_sites
 from ...telemetry.privacy import UNVERIFIED
 from ...telemetry.records import AucInterval, PrivacyStatus, RoundRecord, Status
+from ...telemetry.warnings import RESETS
 from .lineage import Lineage
 
 CARD_FILE = "README.md"
@@ -77,6 +78,7 @@ def render_card(run: Run) -> str:
         *_describe_lineage(run),
         *_describe_sites(run.lineage),
         *_describe_missing_sites(run),
+        *_describe_resets(run.status),
         *_describe_accepted_defects(run.spec),
         *_describe_evaluation(run),
         *_describe_protections(run),
@@ -164,6 +166,14 @@ def _describe_missing_sites(run: Run) -> Iterator[str]:
         extent = "some or all rounds" if any(site.answered for site in missing) else "all rounds"
         sites = plural(len(run.spec.training_sites), "training site")
         yield f"**This model lacks {len(missing)} of the job's {sites} in {extent}.**"
+
+
+def _describe_resets(status: Status) -> Iterator[str]:
+    if reasons := sorted({warning.reason for warning in status.warnings}.intersection(RESETS)):
+        yield (
+            f"**A site lost training state, such as that of its optimizer, during the job** ({', '.join(reasons)}). "
+            "An undisturbed job may give another model."
+        )
 
 
 def _describe_evaluation(run: Run) -> Iterator[str]:

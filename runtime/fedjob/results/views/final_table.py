@@ -27,6 +27,7 @@ from fedjob.results.report.summary import Outcome, SiteOutcome
 from fedjob.results.report.tables import cells as table_cells
 from fedjob.telemetry import contribution, coverage, records
 from fedjob.telemetry.records import Cell, FeatureStatistics, last_rows
+from fedjob.telemetry.warnings import RESETS
 
 _GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks
@@ -88,6 +89,9 @@ def notes(outcome: Outcome, width: int) -> Iterator[str]:
         yield from outcome.partial_means
     for entry, meaning in outcome.status.accepted.items():
         yield f"Accepted as intended: {entry}. {meaning}"
+    for warning in outcome.status.warnings:
+        if warning.reason in RESETS:
+            yield f"State was reset at {names_text(warning.sites) or 'a site'}, which may change the model ({warning.reason})."
     if outcome.weighting_note:
         yield outcome.weighting_note
     left = [

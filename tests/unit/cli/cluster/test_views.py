@@ -10,7 +10,7 @@ from rich.console import Console
 from fedjob.cli.cluster import table
 from fedjob.cluster.errors import ApiFailure, explained, not_found
 from fedjob.cluster.jobs import verdict
-from fedjob.cluster.status.job_view import obstacles
+from fedjob.cluster.status.job_view import describe_resets, obstacles
 from fedjob.cluster.status.views import lines, render
 
 
@@ -73,6 +73,13 @@ def test_a_restarted_site_shows_its_last_failure_until_it_reconnects():
     site = {"name": "b", "state": "Running", "reason": "Running", "message": "restarted: pod p was evicted"}
     assert "pod p was evicted" in shown(job(sites=[site | {"training": "Lost"}]))
     assert "evicted" not in shown(job(sites=[site | {"training": "Training"}]))
+
+
+def test_only_resets_are_repeated_with_a_result() -> None:
+    warnings = [{"reason": reason, "message": "why", "sites": ["a"]} for reason in ("ValuesDropped", "OptimizerReset")]
+    raw = job(progress={"warnings": warnings})
+    assert describe_resets(raw) == ["warning at a: OptimizerReset: why"]
+    assert "warning at a: OptimizerReset: why" in shown(raw)
 
 
 def test_a_job_that_completed_early_says_why() -> None:
