@@ -4,6 +4,6 @@ policy:
   rules:
     - name: demo
       from: {namespaces: [default]}
-      images: [{repository: localhost/fedjob-examples}]
+      images: [{repository: localhost/fedjob-runtime}, {repository: localhost/fedjob-examples}]
       inlineCode: Allow
       approval: Automatic

@@ -65,6 +65,12 @@ def test_the_readme_starts_with_its_commands() -> None:
     assert positions == sorted(positions)
 
 
+def test_the_demo_sites_allow_the_hubs_default_image() -> None:
+    hub = yaml.safe_load((ROOT / "charts/fedjob/values.yaml").read_text())
+    [rule] = yaml.safe_load((ROOT / "charts/fedjob-site/demo.yaml").read_text())["policy"]["rules"]
+    assert {"repository": f"localhost/{hub['runtimeImage']['repository']}"} in rule["images"]
+
+
 def test_the_readme_has_the_tested_commands_of_the_quickstart() -> None:
     quickstart = (ROOT / "docs/getting-started/first-job.md").read_text("utf-8")
     commands = re.sub(r"pip install .*\n", "", block("sh", "pip install "))
