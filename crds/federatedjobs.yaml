@@ -931,7 +931,8 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                   resources:
-                    description: Compute resources of the script's container.
+                    description: 'Compute resources of the script''s container. Default on Kubernetes, for each resource in neither limits nor
+                      requests: the namespace''s LimitRange, else requests of 50m CPU and 256Mi memory, unless the job has a queue.'
                     type: object
                     properties:
                       limits:

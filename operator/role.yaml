@@ -16,7 +16,7 @@ rules:
 - {apiGroups: [""], resources: [configmaps], verbs: [delete]}  # of an audit log, once they are archived
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
-- {apiGroups: [""], resources: [limitranges], verbs: [list]}  # to name the one that refuses a pod
+- {apiGroups: [""], resources: [limitranges], verbs: [list]}  # for default requests, and to name the one that refuses a pod
 - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, create, patch]}
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, create, patch]}
 ---

@@ -14,7 +14,7 @@ rules:
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, create]}  # for the archive, without audit.claim
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
-- {apiGroups: [""], resources: [limitranges], verbs: [list]}  # to name the one that refuses a pod
+- {apiGroups: [""], resources: [limitranges], verbs: [list]}  # for default requests, and to name the one that refuses a pod
 - {apiGroups: [""], resources: [namespaces], verbs: [get]}  # its UID tells the hub a copy of the site apart
 - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, create, patch]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}

@@ -77,11 +77,13 @@ class Containers:
     termination_file: where a container leaves its termination message.
     relay: the Unix socket through which a container without a network reaches its server; None if it has a network.
     find_obstacles: returns why an assignment cannot run here, whatever the policy allows. The hub reads the texts.
+    default_requests: of a script, so that its pod is not the first to be evicted.
     """
 
     termination_file: str = names.TERMINATION_FILE
     relay: Path | None = None
     find_obstacles: Callable[[SiteJobSpec], Iterable[str]] = lambda _: ()
+    default_requests: tuple[tuple[str, str], ...] = (("cpu", "50m"), ("memory", "256Mi"))
 
 
 @dataclass(frozen=True)

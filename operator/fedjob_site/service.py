@@ -176,7 +176,7 @@ def _describe_settings(config: Config, home: Home, abilities: Abilities) -> Sett
         proxy_url=config.file.proxy.url.rstrip("/"),
         secret_folders={each.name: Path(each.path) for each in config.file.secrets},
         job_pods=JobPods(security={}),
-        containers=Containers(TERMINATION_FILE, RELAY_SOCKET, abilities.find_obstacles),
+        containers=Containers(TERMINATION_FILE, RELAY_SOCKET, abilities.find_obstacles, default_requests=()),
     )
 
 

@@ -328,7 +328,7 @@ class Reconciler:
         if create.peer_key is not None:
             await self._provide(key, create)
         try:
-            made = await self.cluster.create(create.manifest)
+            made = await self.cluster.create(await limit_ranges.with_default_requests(self.cluster, create))
         except ApiError as e:
             if not e.conflict or not await self._ours(key, raw, create.manifest):
                 raise

@@ -1,12 +1,14 @@
-"""Look-up of the LimitRange behind a refusal, which the API server's message does not name."""
+"""Look-up of a namespace's LimitRanges: the one behind a refusal, and those that replace default requests."""
 
 from __future__ import annotations
 
+import copy
 import logging
 
-from fedjob.api import refusal
+from fedjob.api import pod_resources, refusal
 
 from .. import names
+from ..resources.plan import Create, Manifest
 from .cluster import ApiError, Cluster
 
 log = logging.getLogger(__name__)
@@ -21,3 +23,21 @@ async def named(cluster: Cluster, namespace: str, words: str) -> str:
     except ApiError as e:  # the refusal is reported all the same
         log.debug("cannot list LimitRanges", extra={"error": str(e)})
         return words
+
+
+async def with_default_requests(cluster: Cluster, create: Create) -> Manifest:
+    """Return the manifest to create, with those default requests that no LimitRange could reject or would exceed."""
+    if not create.default_requests:
+        return create.manifest
+    try:
+        ranges = await cluster.cached_objects(names.LIMIT_RANGE, create.manifest["metadata"]["namespace"], {})
+    except ApiError as e:  # a script matters more than its requests
+        log.warning("cannot list LimitRanges; creating the pod without default requests", extra={"error": str(e)})
+        return create.manifest
+    governed = pod_resources.list_governed(ranges)
+    manifest = copy.deepcopy(create.manifest)
+    resources = manifest["spec"]["template"]["spec"]["containers"][0]["resources"]
+    for name, amount in create.default_requests.items():
+        if name not in governed:
+            resources.setdefault("requests", {})[name] = amount
+    return manifest

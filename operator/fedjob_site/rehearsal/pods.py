@@ -106,7 +106,7 @@ def _describe_settings(variables: Mapping[str, str]) -> Settings:
         identity="",
         server_limits=(),
         job_pods=JobPods(security={}, variables=variables),
-        containers=Containers(TERMINATION_FILE, RELAY_SOCKET),
+        containers=Containers(TERMINATION_FILE, RELAY_SOCKET, default_requests=()),
     )
 
 

@@ -34,6 +34,16 @@ def like(of_job: Raw, ranges: Sequence[Raw]) -> Resources:
     return _fit(without_devices(of_job), ranges)
 
 
+def list_governed(ranges: Sequence[Raw]) -> set[str]:
+    """Return the resources for which LimitRanges give pods a bound or a default."""
+    return {name for entry in _list_entries(ranges) for key in entry.keys() - {"type"} for name in entry[key]}
+
+
+def _list_entries(ranges: Sequence[Raw]) -> list[Raw]:
+    entries = (entry for each in ranges for entry in each["spec"].get("limits") or ())
+    return [entry for entry in entries if entry["type"] in ("Container", "Pod")]
+
+
 def _cap(amounts: Raw, most: Mapping[str, str]) -> dict[str, str]:
     return {name: min(str(amounts.get(name, amount)), amount, key=number) for name, amount in most.items()}
 
@@ -41,10 +51,8 @@ def _cap(amounts: Raw, most: Mapping[str, str]) -> dict[str, str]:
 def _fit(wanted: Mapping[str, Mapping[str, str]], ranges: Sequence[Raw]) -> Resources:
     """Return the amounts nearest to the wanted ones that the LimitRanges admit. The pod has a single container."""
     requests, limits = dict(wanted.get("requests", {})), dict(wanted.get("limits", {}))
-    entries = [entry for each in ranges for entry in each["spec"].get("limits") or ()]
-    entries = [entry for entry in entries if entry["type"] in ("Container", "Pod")]
-    named = {name for entry in entries for key in entry.keys() - {"type"} for name in entry[key]}
-    for name in sorted(named):
+    entries = _list_entries(ranges)
+    for name in sorted(list_governed(ranges)):
         minimum, maximum, ratio = (_collect(entries, key, name) for key in ("min", "max", "maxLimitRequestRatio"))
         if is_device(name) and not (minimum or ratio):
             requests[name] = limits[name] = "0"  # or the LimitRange's default would claim a GPU

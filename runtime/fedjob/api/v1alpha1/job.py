@@ -163,7 +163,12 @@ class Trainer(Part):
     env: tuple[EnvVar, ...] = Field(
         default=(), strict=False, max_length=64, description="Environment variables of the script."
     )
-    resources: Resources = Field(default_factory=Resources, description="Compute resources of the script's container.")
+    resources: Resources = Field(
+        default_factory=Resources,
+        description="Compute resources of the script's container. Default on Kubernetes, for each resource in neither "
+        "limits nor requests: the namespace's LimitRange, else requests of 50m CPU and 256Mi memory, unless the job "
+        "has a queue.",
+    )
     gpu_type: DnsLabel | None = Field(
         default=None,
         description="GPU type, by the name that the sites use for it, such as a100. A site without it refuses "

@@ -250,6 +250,30 @@ def test_a_recreated_job_of_the_same_name_is_another_job(
     assert second.condition("Complete") == ("False", "NotFinished")
 
 
+@pytest.mark.parametrize(
+    ("limits", "limit_range", "requests"),
+    [
+        ({"memory": "100Mi"}, None, {"cpu": "50m", "memory": "100Mi"}),
+        pytest.param({}, None, {"cpu": "50m", "memory": "256Mi"}, marks=pytest.mark.nightly),
+        ({}, {"min": {"cpu": "100m"}}, {"cpu": "100m", "memory": "256Mi"}),
+    ],
+)
+def test_a_script_has_requests_that_fit_its_limits_and_its_namespace(
+    admin, shared_operator, submit, kubelet, limits, limit_range, requests
+):
+    if limit_range:
+        admin.create(
+            names.LIMIT_RANGE, kubelet.namespace, "least", spec={"limits": [{"type": "Container", **limit_range}]}
+        )
+    submit(trainer={"files": {"train.py": "print()"}, "resources": {"limits": limits}})
+    kubelet.run(SERVER, 1)
+    kubelet.run(CLIENT, 2)
+    pods = [
+        pod for pod in admin.list(names.POD, kubelet.namespace) if pod["metadata"]["labels"][names.ROLE_LABEL] == CLIENT
+    ]
+    assert [pod["spec"]["containers"][0]["resources"]["requests"] for pod in pods] == [requests] * 2
+
+
 @pytest.mark.nightly
 def test_an_exceeded_quota_is_reported_and_the_server_starts_once_it_is_lifted(
     admin: Any, start_operator: Any, submit: Any, kubelet: Any, until: Any

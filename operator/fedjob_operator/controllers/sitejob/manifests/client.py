@@ -227,7 +227,17 @@ def job(at: ClientContext, run: int) -> Create:
     demands[names.SETTINGS_ANNOTATION] = settings_digest.of_client(at.spec)
     if claim := at.policy.outputs.claim:
         demands[names.OUTPUTS_ANNOTATION] = f"{claim}/{at.outputs}"
-    return Create(child(names.JOB, name, at.owner, tags, demands, spec=spec), require_no_live_pods=at.selector)
+    manifest = child(names.JOB, name, at.owner, tags, demands, spec=spec)
+    return Create(manifest, require_no_live_pods=at.selector, default_requests=_choose_default_requests(at))
+
+
+def _choose_default_requests(at: ClientContext) -> dict[str, str]:
+    """Return the requests for resources that the job does not mention. Kubernetes makes a limit the request."""
+    if at.spec.scheduling.queue_name:  # Kueue admits no pod that requests what its queue does not cover
+        return {}
+    resources = at.spec.trainer.resources
+    mentioned = resources.requests.keys() | resources.limits.keys()
+    return {name: amount for name, amount in at.settings.containers.default_requests if name not in mentioned}
 
 
 def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
