@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 
 _SILENT_SECONDS = 30.0  # after the end of a request that could wait for changes
 _AGAIN_SECONDS = 1.0  # until a site sends the statuses that had to wait
+_TAKEOVERS, _TAKEOVER_SECONDS = 3, 60.0  # a restart displaces one process; two copies displace each other without end
 _MOST_ASSIGNED = 8  # in one reply
 _MOST_ENDED = 100  # jobs that a site keeps after their end
 _MOST_JOBS = 1000
@@ -55,6 +56,7 @@ class SiteApi:
     contacts: dict[str, float] = field(default_factory=dict)
     _began: float = 0.0
     _heard: dict[str, float] = field(default_factory=dict)  # by site: when its last request arrived
+    _displaced: dict[str, deque[float]] = field(default_factory=dict)  # by site: when its last processes were
     _news: defaultdict[str, asyncio.Event] = field(default_factory=lambda: defaultdict(asyncio.Event))
     _waiting: dict[str, object] = field(default_factory=dict)  # the request of each site that may wait
     _unreadable: dict[str, int] = field(default_factory=dict)  # by UID: version of a SiteJob that cannot be sent
@@ -73,6 +75,9 @@ class SiteApi:
 
     def connected(self, site: str) -> State | None:
         """Return the condition Connected of a site, None if it is as before: the hub has just started."""
+        displaced = self._displaced.get(site, deque())
+        if len(displaced) == _TAKEOVERS and self.clock() - displaced[0] < _TAKEOVER_SECONDS:
+            return State(FALSE, link.SUPERSEDED, link.RUNS_TWICE)
         silence = self.clock() - self.contacts.get(site, self._began)
         if silence < _SILENT_SECONDS:
             return State(TRUE, "Connected") if site in self.contacts else None
@@ -172,7 +177,12 @@ class SiteApi:
                     await news.wait()
             await self.registry.allowances[site].milliseconds.wait(0)
             if ((await self.registry.admit(site, peer, asked.cluster)).connection.epoch or 0) > asked.epoch:
-                raise _superseded()
+                raise self._displace(site)
+
+    def _displace(self, site: str) -> Refusal:
+        """Note that a live process of a site has lost its connection to another, and return its refusal."""
+        self._displaced.setdefault(site, deque(maxlen=_TAKEOVERS)).append(self.clock())
+        return Refusal(409, link.SUPERSEDED, "another process of this site has connected since")
 
     async def _check_version(self, site: str, peer: Peer, asked: link.Sync) -> None:
         """Raise Refusal if the site's release is not supported, after storing its version for the hub's users."""
@@ -195,7 +205,7 @@ class SiteApi:
             there = await self.registry.admit(site, peer, asked.cluster)
             connection, present = there.connection, there.connection.epoch or 0
             if 0 < asked.epoch < present:
-                raise _superseded()
+                raise self._displace(site)
             # Never the site's own number: the largest one would leave none for the next connection.
             epoch = present if 0 < asked.epoch == present else present + 1
             new = connection.model_copy(update={**facts, "epoch": epoch, "uninstalled": asked.uninstalled or None})
@@ -353,7 +363,3 @@ def _running(jobs: list[SiteJob]) -> Iterator[SiteJob]:
         facts = {"site": found[0].site, "jobs": len(found)}
         log.error("too many jobs for one site; the newest wait until others have ended", extra=facts)
     yield from found[-_MOST_JOBS:]
-
-
-def _superseded() -> Refusal:
-    return Refusal(409, "SupersededConnection", "another process of this site has connected since")

@@ -23,6 +23,8 @@ from fedjob.base.releases import explain_unsupported
 from fedjob.base.text.sanitize import one_line
 
 ENROL, RENEW, SYNC, SIGN = "/v1/enrol", "/v1/renew", "/v1/sync", "/v1/sign"
+SUPERSEDED = "SupersededConnection"
+RUNS_TWICE = "two installations of the site keep displacing each other, as after a copy of its home directory; stop one"
 UNSUPPORTED = "UnsupportedVersion"  # the reason with which either side rejects the other's release
 MOST_JOBS = 2048  # in one message
 FEATURES = ("Submitter", "DeliverModel", "Study", "StudyScope")  # a hub of 0.5.0 sends these parts only on request

@@ -289,6 +289,7 @@ class Site:
     remote: it is in another cluster. For such a site, the hub's SiteJobs are copies, in the namespaces of the jobs.
     uninstalled: by its operator's last word. sent: the namespaces of the jobs that it may have.
     version: that its operator has last announced, None before its first contact.
+    runs_twice: two installations with its identity take turns at the hub.
     """
 
     name: str
@@ -298,6 +299,7 @@ class Site:
     remote: bool = False
     uninstalled: bool = False
     version: str | None = None
+    runs_twice: bool = False
     sent: frozenset[str] = field(default=frozenset(), compare=False)  # no job depends on it
 
     def place(self, job_namespace: str) -> str:
@@ -814,6 +816,7 @@ def _turn(raw: Raw) -> Literal["holds", "waits", "asks", ""]:
 def read_site(raw: Raw) -> Site:
     """Parse a FederatedSite."""
     spec, connection = raw.get("spec") or {}, (raw.get("status") or {}).get("connection") or {}
+    conditions = (raw.get("status") or {}).get("conditions") or ()
     return Site(
         name=raw["metadata"]["name"],
         approved=bool(spec.get("approved")),
@@ -822,6 +825,7 @@ def read_site(raw: Raw) -> Site:
         remote=spec.get("type") == "Remote",
         uninstalled=spec.get("type") == "Remote" and bool(connection.get("uninstalled")),
         version=connection.get("version") if spec.get("type") == "Remote" else None,
+        runs_twice=any(each.get("reason") == "SupersededConnection" for each in conditions),
         sent=frozenset(job["namespace"] for job in connection.get("jobs") or ()),
     )
 

@@ -138,7 +138,7 @@ class HubLink:
                 continue
             except HubError as e:
                 self._doubted = e.reason in _IDENTITY_LOST and not self._doubted
-                self._epoch = 0 if e.reason == "SupersededConnection" else self._epoch
+                self._epoch = 0 if e.reason == link.SUPERSEDED else self._epoch
                 pause = _FINAL_SECONDS if e.final and not self._doubted else next(pauses, _PAUSES[-1])
                 shown = self._not_joined or e  # a new join code is the remedy for the former identity's error
                 state = State(FALSE, shown.reason, shown.message)

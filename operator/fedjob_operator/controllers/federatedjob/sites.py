@@ -142,7 +142,7 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
         view = _view(name, required, there.get(name), entry, spec, completed_rounds)
         if view.backs_off and retry_requests.get(name) == view.restarts:
             view = replace(view, forgiven=max(view.forgiven, view.restarts + 1))  # the retry itself is free too
-        return view if over else _explain_rejected_version(view, seen.sites[name])
+        return view if over else _explain_copy(_explain_rejected_version(view, seen.sites[name]), seen.sites[name])
 
     evaluators = spec.evaluators
     found = (view_of(site.name, site.required) for site in spec.sites)
@@ -223,6 +223,11 @@ def _explain_rejected_version(view: SiteView, site: Site) -> SiteView:
         return view
     why = link.explain_unsupported_site(site.version)
     return replace(view, reason=link.UNSUPPORTED, message=why) if why else view
+
+
+def _explain_copy(view: SiteView, site: Site) -> SiteView:
+    """Add to the view of a site that two installations report for it in turn. Its reason stays, as others read it."""
+    return replace(view, message=link.RUNS_TWICE) if site.runs_twice and not view.out else view
 
 
 def unjudged(views: Sequence[SiteView], changing: Container[str]) -> tuple[SiteView, ...]:

@@ -819,6 +819,10 @@ SITE_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Connected": Reason("The site is connected."),
             "SiteUninstalled": _UNINSTALLED,
             "UnsupportedVersion": _UNSUPPORTED_SITE,
+            "SupersededConnection": Reason(
+                "Two installations with the site's identity keep displacing each other.",
+                "Have the site stop one of them, such as the copy of a machine's home directory.",
+            ),
             "Disconnected": Reason(
                 "The site does not connect.",
                 "See the condition Connected of the site's SitePolicy, which has the cause.",
@@ -911,7 +915,10 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             "NotApproved": Reason("The hub has revoked the site's approval.", "Ask the hub's administrator."),
             "SiteNotFound": Reason("The hub has deleted the site.", "Ask the hub's administrator for a join code."),
             "Superseded": Reason("The hub has issued a newer certificate to the site, which requests its next one."),
-            "SupersededConnection": Reason("Another replica of the site's operator has connected."),
+            "SupersededConnection": Reason(
+                "Another process with the site's identity has connected.",
+                "If this recurs, stop the other installation, such as a copy of the machine's home directory.",
+            ),
             "CertificateExpired": Reason(
                 "The site was away for more than 30 days after its certificate expired.",
                 "Ask the hub's administrator for a join code.",

@@ -131,7 +131,7 @@ async def show(cluster: Connection, output: str) -> int:
     sites = await listed(cluster, FEDERATED_SITE, cluster.namespace, what)
     for site in sites["items"]:
         connected = condition(site, "Connected")
-        if connected.get("reason") == "UnsupportedVersion":
+        if connected.get("reason") in ("UnsupportedVersion", "SupersededConnection"):
             say(f"warning: {site['metadata']['name']}: {one_line(connected['message'])}", err=True)
     return 0
 

@@ -229,3 +229,8 @@ def test_a_site_that_the_hub_rejects_for_its_version_is_named_while_the_job_wait
     assert "the site has fedjob 0.4.0" in sites.why(waiting)
     assert "upgrade the site" in sites.why(waiting)
     assert view(sites=old).reason == "Running", "a running script does not depend on the connection"
+
+
+def test_a_site_that_runs_twice_is_named():
+    copied = {name: Site(name, True, allowed=("n",), remote=True, runs_twice=True) for name in "ab"}
+    assert "a copy of its home directory" in sites.why(view(sites=copied))
