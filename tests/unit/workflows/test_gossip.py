@@ -77,6 +77,31 @@ def test_law_a_seed_gives_the_same_bytes_whatever_is_killed(crash_points) -> Non
 
 
 @pytest.mark.integration
+def test_law_a_site_without_its_files_changes_nothing_or_fails_the_job(crash_points) -> None:
+    undisturbed = testing.run(Gossip(rounds=2), START, THREE)
+    for k in crash_points(range(0, undisturbed.calls, 5)):
+        try:
+            outcome = testing.run(
+                Gossip(rounds=2), START, THREE, faults=Faults(k, crashes={k: Crash("b", 1, False)})
+            ).file
+        except JobFailed as e:
+            outcome = e.reason
+        assert outcome in (undisturbed.file, "SiteStateLost"), k
+
+
+@pytest.mark.parametrize("quorum", [None, 1])
+def test_a_round_that_no_site_can_store_fails_the_job(quorum, monkeypatch) -> None:
+    copy = holding._copy
+
+    def copy_until_full(files, task, peers):
+        return copy(files, replace(task, held={}) if task.round == 1 else task, peers)
+
+    monkeypatch.setattr(holding, "_copy", copy_until_full)
+    with pytest.raises(JobFailed, match="SiteStateLost: round 2: a and its neighbors could not store its model"):
+        testing.run(Gossip(rounds=3, quorum=quorum), START, THREE)
+
+
+@pytest.mark.integration
 @pytest.mark.usefixtures("_majority_quorum")
 def test_law_no_mass_is_lost_with_a_site(crash_points) -> None:
     for k in crash_points(range(0, testing.run(Gossip(rounds=2), ZERO, FOUR).calls, 17)):

@@ -9,10 +9,13 @@ moves z, and so x by u times as much.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 
+from ...api.defects import Defect
+from ...api.v1alpha1.defects import SITE_STATE_LOST
 from ...api.v1alpha1.workflows.gossip import Gossip
+from ...base.text.formatting import round_text
 from ...errors import JobFailed, PeerFailed
 from ...model.held import MODEL, Held
 from ...model.task_kinds import TRAIN, TaskKind
@@ -40,13 +43,35 @@ def server(peers: ServerPeers, s: State, w: Gossip) -> Iterator[State]:
         chosen = sample(peers.clients, w.clients_per_round, w.seed, t)
         updates = peers.ask_all(chosen, Message(TRAIN.name, t, held=z), quorum=w.quorum or 1, close=w.close).all()
         trained, refused = leader.applied(peers, z, by_site(updates))
-        leader.check_quorum(peers, t, trained, refused, w.quorum or 1)
+        lost = peers.needed & {site for site, why in refused.items() if why.reason == leader.LOST}
+        _require_accepted(peers, t, lost, "has lost its update")
+        leader.check_quorum(peers, t, trained, {site: refused[site] for site in refused.keys() - lost}, w.quorum or 1)
         mixed, u = _push_sum(peers, w, t, trained, u)
-        safe = replicated(peers, t, z | trained | mixed, list(trained), w.options.replicas) or z
+        safe = _secure(peers, w, t, z | trained | mixed, list(trained)) or z
+        _require_accepted(
+            peers, t, peers.needed & (trained.keys() - mixed.keys()), "could not average its neighbors' models"
+        )
         peers.describe(Details(weights={site: mass / sum(u.values()) for site, mass in u.items()}))
         s = State(t + 1, {site: safe.get(site) or safe[min(safe)] for site in z}, u)  # a lost model: another's
         yield (s := gather(peers, s, w, t) if peers.pausing and w.options.publish else s)
     yield from holding.ending(peers, s, w, gather(peers, s, w, s.round))
+
+
+def _secure(peers: ServerPeers, w: Gossip, t: int, z: Mapping[str, Held], sites: Sequence[str]) -> dict[str, Held]:
+    """Return the models that have replicas. Raises JobFailed if that of a needed site has none, or no model has any."""
+    safe = replicated(peers, t, z, sites, w.options.replicas)
+    lost = z.keys() - safe.keys()
+    _require_accepted(peers, t, peers.needed & lost if safe else lost, "and its neighbors could not store its model")
+    return safe
+
+
+def _require_accepted(peers: ServerPeers, t: int, sites: Collection[str], what: str) -> None:
+    """Raise JobFailed unless the job accepts a loss at these sites. Resuming it trains the round again."""
+    defects = (
+        Defect(SITE_STATE_LOST, f"{round_text(t)}: {site} {what}, so the round must run again", site)
+        for site in sorted(sites)
+    )
+    peers.require_accepted(*defects)
 
 
 def _adopted(model: Held, site: str, replicas: int) -> Held:
