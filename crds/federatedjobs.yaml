@@ -1428,8 +1428,8 @@ spec:
                         - Minimize
                         - Maximize
                   deliver:
-                    description: 'Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model, or their part
-                      of other results. Default: true.'
+                    description: 'Whether sites with a volume for it (storage or outputs.claim of their SitePolicy) get the final model, or their
+                      part of other results. Default: true.'
                     type: boolean
                   masterWeights:
                     description: 'Whether the server computes tensors of fewer than 32 bits as float32. false needs exchange.params: Full, neither
@@ -1781,8 +1781,8 @@ spec:
                 minimum: 1
                 maximum: 31536000
               suspend:
-                description: Whether the job is paused. The open round is completed first, then the pods are removed. The job keeps its state,
-                  and false resumes it. With workflow.options.publish false, only a site's pods.stateClaim keeps the model meanwhile.
+                description: Whether the job is paused. The open round is completed first, then the pods are removed. The job keeps its checkpoint,
+                  and false resumes it. A script's state, and with workflow.options.publish false the model, stay on the volumes of the sites.
                 type: boolean
                 default: false
               resumeAfterAttempt:
@@ -3166,6 +3166,9 @@ spec:
                       type: string
                       maxLength: 32
                       pattern: ^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$
+                    keepsState:
+                      description: True if the site has reported that the script's state outlives its pod.
+                      type: boolean
                     cpuSeconds:
                       description: CPUs reserved by the site's pods, multiplied by seconds, over all finished runs.
                       type: integer

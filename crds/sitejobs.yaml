@@ -1820,6 +1820,16 @@ spec:
                     description: Why the folder has no final model, once that is known.
                     type: string
                     maxLength: 4096
+              keepsState:
+                description: True if the script's state is on a volume, and so outlives its pod.
+                type: boolean
+              auditClaim:
+                description: 'PersistentVolumeClaim with the client''s audit log, if it is the job''s own. Allowed: a DNS name of lower-case letters,
+                  digits, ''-'' and ''.''.'
+                type: string
+                minLength: 1
+                maxLength: 253
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
               lastTermination:
                 description: Termination message of the last process that ended.
                 type: string

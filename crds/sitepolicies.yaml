@@ -205,7 +205,7 @@ spec:
                         - Required
                         default: Preferred
                       secureAggregation:
-                        description: 'Required: jobs without privacy.secureAggregation: Masks are refused. It needs pods.stateClaim.'
+                        description: 'Required: jobs without privacy.secureAggregation: Masks are refused. It needs storage or pods.stateClaim.'
                         type: string
                         enum:
                         - Optional
@@ -389,7 +389,7 @@ spec:
                         - Required
                         default: Preferred
                       secureAggregation:
-                        description: 'Required: jobs without privacy.secureAggregation: Masks are refused. It needs pods.stateClaim.'
+                        description: 'Required: jobs without privacy.secureAggregation: Masks are refused. It needs storage or pods.stateClaim.'
                         type: string
                         enum:
                         - Optional
@@ -424,8 +424,8 @@ spec:
                   stateClaim:
                     description: 'PersistentVolumeClaim for what scripts keep between rounds, such as the state of an optimizer. Each SiteJob
                       has a folder of its name there. Unless the claim is also in data, the kubelet may change the group of all its files to the
-                      pods'' fsGroup. Jobs with differential privacy need it. Default: the state is lost with the pod. Allowed: a DNS name of
-                      lower-case letters, digits, ''-'' and ''.''.'
+                      pods'' fsGroup. Default: a claim of each job from storage; without that, the state is lost with the pod, and jobs with differential
+                      privacy are refused. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253
@@ -586,8 +586,8 @@ spec:
                   claim:
                     description: 'PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends nothing that it
                       cannot record. The operator archives its own log there. Default: clients use pods.stateClaim without these guarantees, or
-                      else only their pods'' logs, and the operator creates the claim fj-audit-archive when it needs one. Allowed: a DNS name
-                      of lower-case letters, digits, ''-'' and ''.''.'
+                      else a claim of each job from storage, or else only their pods'' logs; the operator creates the claim fj-audit-archive when
+                      it needs one. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253
@@ -598,12 +598,58 @@ spec:
                 properties:
                   claim:
                     description: 'PersistentVolumeClaim with a folder for each job, below outputs/JOB: the final model, a record of rounds and
-                      bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: the site gets no final model, and the
-                      script''s files are lost with the pod. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                      bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: a claim of each job from storage; without
+                      that, the site gets no final model, and the script''s files are lost with the pod. Allowed: a DNS name of lower-case letters,
+                      digits, ''-'' and ''.''.'
                     type: string
                     minLength: 1
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+              storage:
+                description: 'Claims that the operator creates for each job, in place of those of pods.stateClaim, audit.claim and outputs.claim
+                  that are not set. The chart fedjob-site sets it. Default: none.'
+                type: object
+                properties:
+                  storageClassName:
+                    description: 'StorageClass of the claims. Default: the cluster''s default. Allowed: a DNS name of lower-case letters, digits,
+                      ''-'' and ''.''.'
+                    type: string
+                    minLength: 1
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                  accessMode:
+                    description: Access mode of the claims. A script on several nodes gets claims only with ReadWriteMany.
+                    type: string
+                    enum:
+                    - ReadWriteOnce
+                    - ReadWriteMany
+                    default: ReadWriteOnce
+                  stateSize:
+                    description: 'Size of the claim for a script''s state and for models in transfer. A job with a higher trainer.resources.limits.ephemeral-storage
+                      gets that instead. Allowed: a number of bytes, such as 500M or 4Gi.'
+                    x-kubernetes-int-or-string: true
+                    minimum: 0
+                    minLength: 1
+                    maxLength: 32
+                    pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
+                    default: 20Gi
+                  recordsSize:
+                    description: 'Size of the claim for the final model, the script''s outputs, its audit log and its privacy records. The operator
+                      never deletes it. Allowed: a number of bytes, such as 500M or 4Gi.'
+                    x-kubernetes-int-or-string: true
+                    minimum: 0
+                    minLength: 1
+                    maxLength: 32
+                    pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
+                    default: 10Gi
+                  keepDays:
+                    description: Days after which the claim with the state of a complete or deleted job is deleted, unless the job's model is
+                      only at the sites.
+                    type: integer
+                    format: int64
+                    minimum: 1
+                    maximum: 36500
+                    default: 14
               bases:
                 description: 'The base models of jobs, and their storage. Default: the defaults of its fields.'
                 type: object
@@ -844,7 +890,7 @@ spec:
                     description: 'Whether to bypass the proxy, as for an internal chat server. Default: false.'
                     type: boolean
               budgets:
-                description: 'Privacy budgets that entries of data refer to, each name once. They need pods.stateClaim. Default: none.'
+                description: 'Privacy budgets that entries of data refer to, each name once. They need storage or pods.stateClaim. Default: none.'
                 type: array
                 maxItems: 32
                 items:
@@ -1211,11 +1257,13 @@ spec:
               message: 'outputs.claim: must not be a claim in data, which scripts can mount'
             - rule: '!has(self.bases) || !has(self.bases.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.bases.claim)'
               message: 'bases.claim: must not be a claim in data, which scripts can mount'
-            - rule: self.?pods.?stateClaim.hasValue() || !('Required' in [self.?limits.?exchange.?secureAggregation.orValue(''), self.?floor.?exchange.?secureAggregation.orValue('')])
-              message: 'pods.stateClaim: must be set with secureAggregation: Required; clients record there what they open'
-            - rule: '!has(self.budgets) || size(self.budgets) == 0 || self.?pods.?stateClaim.hasValue() && (!has(self.data) || self.data.all(entry,
-                entry.claim != self.pods.stateClaim))'
-              message: 'pods.stateClaim: must be set with budgets, to a claim that is not in data; clients count their rounds there'
+            - rule: has(self.storage) || self.?pods.?stateClaim.hasValue() || !('Required' in [self.?limits.?exchange.?secureAggregation.orValue(''),
+                self.?floor.?exchange.?secureAggregation.orValue('')])
+              message: 'pods.stateClaim: must be set with secureAggregation: Required, unless storage is; clients record there what they open'
+            - rule: '!has(self.budgets) || size(self.budgets) == 0 || (self.?pods.?stateClaim.hasValue() ? !has(self.data) || self.data.all(entry,
+                entry.claim != self.pods.stateClaim) : has(self.storage))'
+              message: 'pods.stateClaim: must be set with budgets, to a claim that is not in data, unless storage is; clients count their rounds
+                there'
             - rule: '!has(self.data) || self.data.all(entry, !has(entry.budget) || has(self.budgets) && self.budgets.exists(budget, budget.name
                 == entry.budget))'
               message: 'data[].budget: must name an entry of budgets'

@@ -8,7 +8,7 @@ spec:
   matchConstraints:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [secrets, configmaps, services, persistentvolumeclaims]}
-    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [configmaps]}
+    - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [configmaps, persistentvolumeclaims]}
     - {apiGroups: [policy], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [poddisruptionbudgets]}
     - {apiGroups: [networking.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [networkpolicies]}
     - {apiGroups: [batch], apiVersions: [v1], operations: [CREATE, DELETE], resources: [jobs]}
@@ -25,6 +25,11 @@ spec:
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.matches("^fj-audit-[0-9]{6}$")
   - name: auditArchive
     expression: request.resource.resource == "persistentvolumeclaims" && variables.written.metadata.name == "fj-audit-archive"
+  - name: siteClaim
+    expression: >-
+      request.resource.resource == "persistentvolumeclaims"
+      && variables.written.metadata.?labels[?"fedjob.dev/role"].orValue("") in ["state", "records"]
+      && variables.written.metadata.name.endsWith("-" + variables.written.metadata.labels["fedjob.dev/role"])
   - name: history
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.startsWith("fj-history.")
   - name: ledger
@@ -43,6 +48,17 @@ spec:
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
       || variables.audit || variables.auditArchive || variables.ledger || variables.history || variables.studies
+      || variables.siteClaim
+  - message: the claims of a site's job have no owner, and one that is to be kept stays so
+    expression: >-
+      !variables.siteClaim || request.operation == "DELETE"
+      || (object.metadata.?ownerReferences.orValue([]).size() == 0
+      && (oldObject == null || !("fedjob.dev/keep" in oldObject.metadata.labels) || "fedjob.dev/keep" in object.metadata.labels))
+  - message: the only claims that the operator may delete are those with a script's state, and those without a volume
+    expression: >-
+      request.operation != "DELETE" || request.resource.resource != "persistentvolumeclaims"
+      || (variables.siteClaim && (dyn(oldObject).spec.?volumeName.orValue("") == ""
+      || (oldObject.metadata.name.endsWith("-state") && !("fedjob.dev/keep" in oldObject.metadata.labels))))
   - message: the operator may only add records to a site's history, which have no owner
     expression: '!variables.history || (oldObject == null && object.metadata.?ownerReferences.orValue([]).size() == 0)'
   - message: the only ConfigMaps that the operator may delete are those of an audit log

@@ -11,7 +11,7 @@ rules:
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services, configmaps], verbs: [list, create, patch]}
 - {apiGroups: [""], resources: [configmaps], verbs: [delete]}  # of the audit log, once they are archived
-- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, create]}  # for the archive, without audit.claim
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, create, patch, delete]}  # of jobs, and the archive
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
 - {apiGroups: [""], resources: [limitranges], verbs: [list]}  # for default requests, and to name the one that refuses a pod

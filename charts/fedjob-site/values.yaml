@@ -47,18 +47,18 @@ policy:
   # of other sites (keys). Empty: none.
   peers: {}
   # Storage of the clients' audit logs and of the operator's archive (claim), such as an entry of `claims`. Empty:
-  # clients use `pods.stateClaim`, or else only the logs of the pods, and the operator creates a claim when it needs one.
+  # clients use `pods.stateClaim`, or else each job's claim from `storage`; the operator creates one when it needs it.
   audit: {}
-  # Storage of each job's final model and of its script's files (claim), such as an entry of `claims`. Empty: the site
-  # keeps neither.
+  # Storage of each job's final model and of its script's files (claim), such as an entry of `claims`. Empty: each job's
+  # claim from `storage`.
   outputs: {}
   # Base models of jobs: accept (Any, Copies or None), claim, quota, copies (digest, claim, subPath). Empty: up to 100Gi
   # are kept on `pods.stateClaim` or `outputs.claim`; without these, each pod downloads its own.
   bases: {}
   # Issuers of tokens that rules can require: name, issuer, audience, jwks, usernameClaim.
   issuers: []
-  # Privacy budgets that entries of `data` refer to: name, epsilon, delta, unit, metrics. They need `pods.stateClaim`.
-  # What is spent is not part of the release, and outlasts it.
+  # Privacy budgets that entries of `data` refer to: name, epsilon, delta, unit, metrics. They need `storage` or
+  # `pods.stateClaim`. What is spent is not part of the release, and outlasts it.
   budgets: []
   # Entries of `data` to publish to the teams that may use them: name, description, schema (a Table Schema as JSON text).
   catalog: []
@@ -77,6 +77,24 @@ data: []
 # namespace) and key (default ca.crt). The bundle replaces the public CAs; include them if scripts need
 # them.
 caBundle: {}
+
+# The PersistentVolumeClaims that the operator creates for each job, in place of those that `policy` does not name. Neither
+# uninstalling nor the deletion of a job removes them.
+storage:
+  # Give each job a claim for its script's state, and one for its outputs and its audit log. If false, these are lost
+  # with the pod.
+  enabled: true
+  # StorageClass of the claims. Empty: the cluster's default.
+  storageClassName: ""
+  # ReadWriteOnce or ReadWriteMany. A script on several nodes gets claims only with ReadWriteMany.
+  accessMode: ReadWriteOnce
+  # Size of the claim for the script's state. A job with a higher limit of ephemeral-storage gets that instead.
+  stateSize: 20Gi
+  # Size of the claim for the final model, the script's outputs, its audit log and its privacy records. The operator
+  # never deletes it.
+  recordsSize: 10Gi
+  # Days after which the state of a complete or deleted job is deleted, unless its model is only at the sites.
+  keepDays: 14
 
 # PersistentVolumeClaims to create, for existing volumes or new ones: name, size, storageClassName, volumeName,
 # accessModes. They are kept when the release is uninstalled.

@@ -31,6 +31,7 @@ from fedjob.api.v1alpha1.names import (
     OPERATOR_LEASE as OPERATOR_LEASE,
     PLACEMENT_ANNOTATION as PLACEMENT_ANNOTATION,
     POD as POD,
+    RECORDS as RECORDS,
     ROLE_LABEL as ROLE_LABEL,
     REFERENCES_LABEL as REFERENCES_LABEL,
     REMOTE_LABEL as REMOTE_LABEL,
@@ -77,6 +78,10 @@ SETTINGS_ANNOTATION: Final = f"{GROUP}/settings"  # of a Job: digest of the edit
 RESTRICTIONS_ANNOTATION: Final = f"{GROUP}/restrictions"  # of a client's Job: digest of what its policy demands of it
 OUTPUTS_ANNOTATION: Final = f"{GROUP}/outputs"  # of a client's Job: CLAIM/FOLDER of its outputs
 STATE_ANNOTATION: Final = f"{GROUP}/state"  # of a client's ConfigMap: see `sitejob.manifests.state`
+STATE: Final = "state"  # role of the claim for a script's state that a site creates for a job
+OWN_CLAIMS_ANNOTATION: Final = f"{GROUP}/own-claims"  # of a client's Job that mounts such claims
+KEEP_LABEL: Final = f"{GROUP}/keep"  # of such a claim that even the site's administrator should not delete
+UNUSED_ANNOTATION: Final = f"{GROUP}/unused-since"  # of a claim for state: when its job was found complete or deleted
 FORMAT_ANNOTATION: Final = f"{GROUP}/format"  # of the Secrets of the CA and of a site; without it, the format is 1
 NOT_AFTER_ANNOTATION: Final = f"{GROUP}/not-after"  # of the certificate in a Secret, for people
 # On the Secret of the CA: a new value requests a rotation; the last value for which one was started; and since when

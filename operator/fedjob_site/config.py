@@ -198,7 +198,8 @@ class SiteFile(Part):
         default=14,
         ge=1,
         le=36_500,
-        description="Days for which the state and logs of a deleted job, and unused Apptainer images, are kept.",
+        description="Days for which the state of a complete or deleted job, the logs of a deleted one, and unused "
+        "Apptainer images are kept. A model that is only at the sites stays.",
     )
 
     def _broken_rules(self) -> Iterator[Broken]:

@@ -49,7 +49,7 @@ def test_resources_are_valid(text: str) -> None:
             config.parse(text, "site.yaml", Path("/home/fedjob/site"))
         elif "policy" in document:  # values of a site's chart
             metadata = {"name": "default", "namespace": "hospital-a"}
-            spec = {**document["policy"], "data": document.get("data", [])}
+            spec = {**document["policy"], "data": document.get("data", []), "storage": {}}
             SitePolicy.model_validate(
                 {"apiVersion": "fedjob.dev/v1alpha1", "kind": "SitePolicy", "metadata": metadata, "spec": spec}
             )

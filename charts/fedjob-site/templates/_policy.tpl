@@ -15,7 +15,18 @@ field that is unchanged in the manifest. */}}
 {{- range list "limits" "floor" "pods" "peers" "metrics" "audit" "outputs" "bases" "issuers" "budgets" "catalog" "webhook" }}
 {{- if not (get $policy .) }}{{ $_ := unset $policy . }}{{ end }}
 {{- end }}
+{{- with include "fedjob-site.storage" . | fromYaml }}{{ $_ := set $policy "storage" . }}{{ end }}
 {{- $policy | toYaml }}
+{{- end }}
+
+{{/* spec.storage of the SitePolicy, empty if it is disabled. With --reuse-values, an earlier release has no such values. */}}
+{{- define "fedjob-site.storage" -}}
+{{- $given := .Values.storage | default dict }}
+{{- if ne (toString $given.enabled) "false" }}
+{{- $storage := dict "accessMode" "ReadWriteOnce" "stateSize" "20Gi" "recordsSize" "10Gi" "keepDays" 14 }}
+{{- range $name, $value := omit $given "enabled" }}{{ if $value }}{{ $_ := set $storage $name $value }}{{ end }}{{ end }}
+{{- $storage | toYaml }}
+{{- end }}
 {{- end }}
 
 {{/* Annotations of the policy. Outdated definitions can drop a protection without an error; the operator then finds

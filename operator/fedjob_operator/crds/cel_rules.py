@@ -699,14 +699,16 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
             "bases.claim: must not be a claim in data, which scripts can mount",
         ),
         Rule(
-            "self.?pods.?stateClaim.hasValue() || !('Required' in ["
+            "has(self.storage) || self.?pods.?stateClaim.hasValue() || !('Required' in ["
             "self.?limits.?exchange.?secureAggregation.orValue(''), self.?floor.?exchange.?secureAggregation.orValue('')])",
-            "pods.stateClaim: must be set with secureAggregation: Required; clients record there what they open",
+            "pods.stateClaim: must be set with secureAggregation: Required, unless storage is; clients record there "
+            "what they open",
         ),
         Rule(
-            "!has(self.budgets) || size(self.budgets) == 0 || self.?pods.?stateClaim.hasValue()"
-            " && (!has(self.data) || self.data.all(entry, entry.claim != self.pods.stateClaim))",
-            "pods.stateClaim: must be set with budgets, to a claim that is not in data; clients count their rounds there",
+            "!has(self.budgets) || size(self.budgets) == 0 || (self.?pods.?stateClaim.hasValue()"
+            " ? !has(self.data) || self.data.all(entry, entry.claim != self.pods.stateClaim) : has(self.storage))",
+            "pods.stateClaim: must be set with budgets, to a claim that is not in data, unless storage is; clients "
+            "count their rounds there",
         ),
         Rule(
             "!has(self.data) || self.data.all(entry, !has(entry.budget)"

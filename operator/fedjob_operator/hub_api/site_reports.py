@@ -29,7 +29,7 @@ def status(site_job: Raw, told: Mapping[str, Any], latest: datetime) -> dict[str
     latest: when a certificate of the site may expire, as rotations of the CA wait for it.
     """
     generation = site_job["metadata"]["generation"]
-    found = _only(told, _COUNTS)
+    found = _only(told, (*_COUNTS, "keepsState"))
     found |= {field: _text(text, _TEXTS[field]) for field, text in _only(told, tuple(_TEXTS)).items()}
     if told.get("usage") is not None:
         found["usage"] = _only(told["usage"], _USAGE)

@@ -42,6 +42,7 @@ from ..resources.observed import (
     Raw,
     Site,
     SiteJob,
+    condition,
     label,
     owner_uid,
     read_entry,
@@ -408,6 +409,13 @@ class Store:
         """Return the keys of a namespace's SiteJobs, except those of sites in other clusters."""
         there = self._records(SiteJob, (p for p in self._of_kind[names.SITE_JOB.name] if p[1] == namespace))
         return tuple(Key(SITE, job.namespace, job.name) for job in there if not job.remote)
+
+    def may_continue(self, uid: str) -> bool:
+        """Return whether a job is neither complete nor deleted. In another cluster, only its SiteJob tells."""
+        if holder := self._restores.find_holder(uid):
+            job = self.raw(names.FEDERATED_JOB.name, *holder)
+            return job is None or condition(job, "Complete")[0] != "True"
+        return any(not job.is_complete for job in self._records(SiteJob, self._files.get((uid, _ASSIGNED, ""), ())))
 
     def _list_bases_in_use(self, namespace: str) -> tuple[str, ...]:
         places = [place for place in self._of_kind[names.SITE_JOB.name] if place[1] == namespace]

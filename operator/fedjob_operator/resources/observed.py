@@ -28,6 +28,7 @@ from ..names import (
     HASH_ANNOTATION,
     INITIAL_MODEL,
     OUTPUTS_ANNOTATION,
+    OWN_CLAIMS_ANNOTATION,
     REMOTE_LABEL,
     RESTRICTIONS_ANNOTATION,
     ROLE_LABEL,
@@ -195,6 +196,7 @@ class BatchJob:
     restrictions: digest of those under which a client was started; "" by an earlier release.
     settings: see `controllers.common.settings_digest`; "" by an earlier release.
     tracked: its pod has the sidecar for spec.tracking. outputs: CLAIM/FOLDER of a client's outputs, or "".
+    has_own_claims: its pods mount claims that the site has created for the job.
     """
 
     name: str
@@ -217,6 +219,7 @@ class BatchJob:
     settings: str = ""
     tracked: bool = False
     outputs: str = ""
+    has_own_claims: bool = False
 
     def by_processes(self, pods: Sequence[Pod]) -> BatchJob:
         """Return the Job as finished by the processes in its pods; the Job controller counts sidecars too."""
@@ -317,6 +320,7 @@ class SiteJob:
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
     job: UID of its FederatedJob. digest: of its manifest.
     attempt, suspended: in its spec. base: the digest of its base model, "" without one.
+    keeps_state: in its status. is_complete: see `is_of_complete_job`.
     """
 
     site: str
@@ -341,6 +345,8 @@ class SiteJob:
     denied: bool = False
     suspended: bool = False
     base: str = ""
+    keeps_state: bool = False
+    is_complete: bool = False
 
     @property
     def may_run(self) -> bool:
@@ -448,6 +454,7 @@ class ObservedSite:
     ledger: Ledger | None = None  # None without budgets, and until it has been read
     studies: Register | None = None  # None until a job of the site has had a study with a scope
     cost: Raw | None = None  # see `sitejob.policy.cost`
+    volumes: Raw | None = None  # status.keepsState and status.auditClaim, for an accepted assignment
     scraped: tuple[site_record.SiteRecord, ...] = ()  # from its running pods
     is_audited: bool = True  # False while the audit log cannot record what the status tells the hub
     bases_in_use: tuple[str, ...] = ()  # digests, of all SiteJobs of the namespace; only for one with a base model
@@ -518,6 +525,7 @@ def read_job(raw: Raw) -> BatchJob:
         restrictions=annotations.get(RESTRICTIONS_ANNOTATION, ""),
         settings=annotations.get(SETTINGS_ANNOTATION, ""),
         outputs=annotations.get(OUTPUTS_ANNOTATION, ""),
+        has_own_claims=OWN_CLAIMS_ANNOTATION in annotations,
         tracked=_has_tracker(spec),
     )
 
@@ -860,6 +868,8 @@ def read_site_job(raw: Raw) -> SiteJob:
         earlier_rounds=int(job.get("earlierRounds") or 0),
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),
+        keeps_state=status.get("keepsState") is True,
+        is_complete=is_of_complete_job(raw),
         base=str((spec.get("base") or {}).get("digest") or ""),
         suspended=bool(spec.get("suspend")),
     )

@@ -124,6 +124,7 @@ class Plan:
     studies: the site's register with this job counted, which is stored likewise.
     new_status: replaces the whole status, with the fields of all managers. record: metadata to apply to the job's claim.
     must_delete: the deletions withdraw access to data, so they happen also if the status cannot be written.
+    claims: of a site's job, which must exist before anything is created.
     """
 
     status: Manifest | None = None
@@ -138,6 +139,7 @@ class Plan:
     record: Manifest | None = None
     must_delete: bool = False
     studies: Register | None = None
+    claims: tuple[Manifest, ...] = ()
 
 
 NOTHING = Plan()

@@ -30,8 +30,8 @@ _UID = TypeAdapter[str](Uid)
 _DIGEST = TypeAdapter[str](Sha256Hex)
 _MOST_TEXT = 800  # bytes of a refusal, which may quote the hub
 _REPORTED = frozenset({
-    "attempt", "approvedDigest", "certificateIssuer", "certificateNotAfter", "conditions", "lastTermination",
-    "observedGeneration", "restarts", "run", "trustBundle", "usage",
+    "attempt", "approvedDigest", "certificateIssuer", "certificateNotAfter", "conditions", "keepsState",
+    "lastTermination", "observedGeneration", "restarts", "run", "trustBundle", "usage",
 })  # fmt: skip
 
 

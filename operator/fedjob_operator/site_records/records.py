@@ -33,10 +33,11 @@ from .audit import AuditLogs
 from .histories import Histories
 from .ledgers import Ledgers
 from .studies import Studies
+from .volumes import Volumes
 
 
 class SiteRecords:
-    """The ledgers, studies, histories and audit logs of this operator's sites."""
+    """The ledgers, studies, histories, audit logs and volumes of this operator's sites."""
 
     def __init__(
         self,
@@ -56,6 +57,7 @@ class SiteRecords:
         self._ledgers = Ledgers(cluster, store, reconcile)
         self._studies = Studies(cluster, store, reconcile)
         self._histories = Histories(cluster, store)
+        self._volumes = Volumes(cluster, store)
         self._audit = AuditLogs(audit_cluster, store, settings, self._ledgers.cached, self._studies.cached, reconcile)
 
     def controller(self) -> Controller[ObservedSite]:
@@ -80,7 +82,7 @@ class SiteRecords:
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the leader's tasks, which run until cancelled. Start them once the store is complete."""
-        return self._audit.run(), self._ledgers.follow(), self._studies.follow()
+        return self._audit.run(), self._ledgers.follow(), self._studies.follow(), self._volumes.sweep_for_ever()
 
     async def flush(self) -> None:
         """Give the audit logs a moment to store what is queued, before the operator exits."""
@@ -117,14 +119,14 @@ class SiteRecords:
         return desired_state(replace(seen, is_audited=is_audited), now, settings, trust)
 
     async def _before_acting(self, key: Key, seen: ObservedSite, plan: Plan) -> tuple[Plan, str]:
-        """Return a plan without what the history or the audit log does not have yet, and why if that may last."""
-        history_obstacle = ""
-        if plan.create:
-            history_obstacle = await self._histories.keep(key, seen, plan)
-        if history_obstacle:
+        """Return a plan without a run that lacks its claims or its records, and why if that may last."""
+        obstacle = await self._volumes.provide(plan.claims)
+        if plan.create and not obstacle:
+            obstacle = await self._histories.keep(key, seen, plan)
+        if obstacle:
             plan = replace(plan, create=())
         plan, audit_obstacle = self._audit.record(key, seen, plan)
-        return plan, history_obstacle or audit_obstacle
+        return plan, obstacle or audit_obstacle
 
     async def _after_acting(self, key: Key, seen: ObservedSite, plan: Plan) -> None:
         """Store a plan's charge, its place in a study, and its decision if it has started nothing."""

@@ -1,6 +1,6 @@
-"""Deletion of what jobs no longer need: the state and logs of deleted jobs, and unused Apptainer images.
+"""Deletion of what jobs no longer need: the state of complete and deleted jobs, logs, and unused Apptainer images.
 
-Outputs, audit logs and the counts of privacy budgets are never deleted.
+Outputs, audit logs, the records of privacy budgets and masks, and a model that only sites hold are never deleted.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import contextlib
 import json
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from fedjob.base.files import make_folder
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
-from fedjob_operator.resources.observed import label
+from fedjob_operator.resources.observed import Raw, is_of_complete_job, label
 
 from ..engines.choice import name_images_folder
 from ..folders import delete_tree
@@ -44,9 +44,9 @@ async def clean_for_ever(machine: Machine) -> None:
 async def clean(machine: Machine, now: float) -> None:
     """Delete what has not been needed for `keepDays`. now: Unix time. Raises ApiError and OSError."""
     before = now - machine.config.file.keep_days * _DAY_SECONDS
-    site_jobs = machine.database.select(names.SITE_JOB.name, NAMESPACE, only_metadata=True)
+    site_jobs = machine.database.select(names.SITE_JOB.name, NAMESPACE)
     old = [
-        *_find_old_state(machine, {raw["metadata"]["name"] for raw in site_jobs}, before),
+        *_find_old_state(machine, site_jobs, before),
         *_find_old_logs(machine, {label(raw, names.JOB_LABEL) for raw in site_jobs}, before),
     ]
     if not site_jobs:  # a job may use its image for longer than that, and batch jobs open it again for each task
@@ -56,24 +56,43 @@ async def clean(machine: Machine, now: float) -> None:
         await delete_tree(path)
 
 
-def _find_old_state(machine: Machine, present: set[str], before: float) -> Iterator[Path]:
-    """Yield the folders of SiteJobs that were deleted long ago, and the markers that say so.
+def _find_old_state(machine: Machine, site_jobs: Sequence[Raw], before: float) -> Iterator[Path]:
+    """Yield the folders of jobs that were completed or deleted long ago, and the markers that say so.
 
-    A marker has the time at which the folder was first seen without its SiteJob. The folder's own time would not do: a
-    suspended job may not have written for months.
+    A marker has the time at which the folder was first seen unused. The folder's own time would not do: a suspended job
+    may not have written for months.
     """
     markers = machine.home.path / "deleted"
     make_folder(markers)
     folders = {path.name: path for path in machine.config.state_folder.glob(f"{names.CHILD_PREFIX}*")}
-    deleted = folders.keys() - present
+    published = _note_published(machine, site_jobs, folders.keys())
+    with_only_copy = {name for name in folders.keys() - published if any(folders[name].glob("*/held/*"))}
+    unfinished = {raw["metadata"]["name"] for raw in site_jobs if not is_of_complete_job(raw)}
+    unused = folders.keys() - unfinished - with_only_copy
     for marker in markers.iterdir():
-        if marker.name not in deleted:
+        if marker.name not in unused:
             marker.unlink()
-    for name in sorted(deleted):
+    for name in sorted(unused):
         if not (markers / name).exists():
             (markers / name).touch()
         elif (markers / name).stat().st_mtime < before:
             yield from (folders[name], markers / name)
+
+
+def _note_published(machine: Machine, site_jobs: Sequence[Raw], folders: Container[str]) -> set[str]:
+    """Return the names of the SiteJobs whose model is known to go to the hub. A marker says so after their deletion."""
+    markers = machine.home.path / "published"
+    make_folder(markers)
+    for raw in site_jobs:
+        options = (raw["spec"].get("workflow") or {}).get("options") or {}
+        if options.get("publish") is False:
+            (markers / raw["metadata"]["name"]).unlink(missing_ok=True)
+        else:
+            (markers / raw["metadata"]["name"]).touch()
+    for marker in markers.iterdir():
+        if marker.name not in folders:
+            marker.unlink()
+    return {marker.name for marker in markers.iterdir()}
 
 
 def _find_old_logs(machine: Machine, present: set[str], before: float) -> Iterator[Path]:

@@ -67,6 +67,7 @@ def adapt_policy(policy: PolicySpec | None) -> PolicySpec:
         "peers": DirectPeers(),
         "ca_bundle": None,
         "bases": None,
+        "storage": None,
     }
     return policy.model_copy(update=local)
 

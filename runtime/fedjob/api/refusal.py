@@ -88,6 +88,8 @@ CLIENT: Final = Fields(
         "tolerations": "spec.scheduling.tolerations",
         "priority class": "spec.scheduling.priorityClassName",
         "queue": "spec.scheduling.queueName",
+        "storage class": "storage.storageClassName of the site's chart",
+        "storage size": "storage.stateSize and storage.recordsSize of the site's chart",
         "user": "jobs.podSecurityContext of the operator's chart",
         "sysctls": "jobs.tcpBufferMiB of the operator's chart",
     },
@@ -223,7 +225,7 @@ def _join_fields(keys: Iterable[str], fields: Fields) -> str:
 def _field(key: str, fields: Fields) -> str:
     """Return the job's field for a key of a ResourceQuota, "" for one that counts objects."""
     if key.endswith("requests.storage"):
-        return _SIZE
+        return fields.others.get("storage size", _SIZE)
     if key in ("cpu", "memory", "ephemeral-storage") or key.startswith("hugepages-"):
         key = f"requests.{key}"
     kind, _, name = key.partition(".")

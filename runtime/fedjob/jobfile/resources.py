@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from fedjob.api import API_VERSION, POLICY_NAME, PolicySpec
+from fedjob.api.v1alpha1.policy import SiteStorage
 from fedjob.jobfile import empty_fields, errors, machine_values
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.load import text_of
@@ -99,10 +100,25 @@ def unset_policy_fields(text: str, source: str) -> Iterator[str]:
 def _of_values(values: Document) -> PolicySpec:
     if misplaced := values.fields.keys() & _IN_POLICY:
         raise values.refuse("unknown value; it goes under policy", min(misplaced))
+    values = _add_storage(values)
     values.part(PolicySpec, "policy")  # so that its own errors have their full path
     whole = {name: value for name, value in values.fields["policy"].items() if name not in _BESIDE_POLICY}
     whole |= {name: values.fields[name] for name in _BESIDE_POLICY if values.fields.get(name)}
     return replace(values, fields=whole, spots={**values.spots, **_below(values.spots, ("policy",))}).part(PolicySpec)
+
+
+def _add_storage(values: Document) -> Document:
+    """Return the values with policy.storage as the chart sets it. A machine has directories instead."""
+    storage = values.fields.get("storage", {})
+    if "engine" in values.fields or not isinstance(values.fields["policy"], dict):
+        return values
+    if not isinstance(storage, dict):
+        raise values.refuse(f"got {shown(storage)}, expected a mapping such as {{enabled: false}}", "storage")
+    if storage.get("enabled") is False:
+        return values
+    given = {name: value for name, value in storage.items() if name != "enabled" and value != ""}
+    replace(values, fields={"storage": given}).part(SiteStorage, "storage")  # so that its errors have their path
+    return replace(values, fields={**values.fields, "policy": {**values.fields["policy"], "storage": given}})
 
 
 def only(found: list[Document], kind: str) -> Document | None:

@@ -173,7 +173,8 @@ def test_a_site_job_is_judged_with_its_approval() -> None:
 )
 def test_a_policy_is_read_in_the_forms_that_people_keep(text: str) -> None:
     Path("site.yaml").write_bytes(text.encode())
-    assert load_policy(Path("site.yaml")) == PolicySpec.model_validate(POLICY)
+    of_the_chart = {"storage": {}} if "policy:" in text else {}
+    assert load_policy(Path("site.yaml")) == PolicySpec.model_validate(POLICY | of_the_chart)
 
 
 @pytest.mark.parametrize(

@@ -85,12 +85,35 @@ def test_only_the_state_and_logs_of_long_deleted_jobs_are_cleaned_up(tmp_path):
     metadata = {"name": "fj-present", "namespace": NAMESPACE, "labels": {names.JOB_LABEL: "present"}}
 
     with contextlib.closing(Database(home.database_file)) as database:
-        database.apply({"apiVersion": names.API_VERSION, "kind": names.SITE_JOB.name, "metadata": metadata})
+        database.apply({"apiVersion": names.API_VERSION, "kind": names.SITE_JOB.name, "metadata": metadata, "spec": {}})
         machine = SimpleNamespace(config=settings, home=home, database=database)
         for days, is_left in ((0, True), (13, True), (15, False)):
             asyncio.run(cleanup.clean(machine, time.time() + days * DAY))
             assert (deleted.exists(), logs[1].exists()) == (is_left, is_left)
     assert all(path.exists() for path in (present, logs[0], *never))
+
+
+def test_the_state_of_complete_jobs_is_cleaned_up_unless_it_has_the_only_copy_of_a_model(tmp_path):
+    home = Home(tmp_path / "site")
+    home.create()
+    settings = config.parse("engine: Podman", "site.yaml", home.path)
+    failed = {names.ENDED_ANNOTATION: "true"}
+    complete = {**failed, names.COMPLETE_ANNOTATION: "true"}
+    private = {"workflow": {"type": "Swarm", "options": {"publish": False}}}
+    site_jobs = {"fj-complete": (complete, {}), "fj-failed": (failed, {}), "fj-private": (complete, private)}
+    for name in (*site_jobs, "fj-never-seen"):
+        (held := settings.state_folder / name / "code" / "held").mkdir(parents=True)
+        (held / "digest").touch()
+
+    with contextlib.closing(Database(home.database_file)) as database:
+        for name, (marks, spec) in site_jobs.items():
+            metadata = {"name": name, "namespace": NAMESPACE, "annotations": marks}
+            database.apply({"apiVersion": names.API_VERSION, "kind": "SiteJob", "metadata": metadata, "spec": spec})
+        machine = SimpleNamespace(config=settings, home=home, database=database)
+        for days, left in ((0, 4), (13, 4), (15, 3), (400, 3)):
+            asyncio.run(cleanup.clean(machine, time.time() + days * DAY))
+            assert len(list(settings.state_folder.iterdir())) == left
+    assert not (settings.state_folder / "fj-complete").exists()
 
 
 @pytest.mark.security

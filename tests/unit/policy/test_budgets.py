@@ -133,7 +133,7 @@ def test_a_site_refuses_what_its_hub_should_have_refused(why: str, fields: Any) 
 
 
 def test_noise_needs_a_claim_for_its_count_of_rounds() -> None:
-    assert decided({}, privacy=NOISE).verdict.message.endswith("(pods.stateClaim)")
+    assert decided({}, privacy=NOISE).verdict.message.endswith("or pods.stateClaim in the SitePolicy")
     assert decided(STATE, privacy=NOISE).verdict.status == "True"
 
 
@@ -152,7 +152,8 @@ def test_noise_needs_a_claim_for_its_count_of_rounds() -> None:
 )
 def test_a_policy_with_a_way_around_its_budget_is_invalid(path: str, value: Any, field: str) -> None:
     spec = changed(POLICY, path, value)
-    for document in (spec, {"data": spec["data"], "policy": changed(spec, "data", None)}):  # also as Helm's values
+    values = {"storage": {"enabled": False}, "data": spec["data"], "policy": changed(spec, "data", None)}
+    for document in (spec, values):
         with pytest.raises(JobFileError) as refused:
             policy_in(json.dumps(document), "site.json")
         assert f"{field}:" in str(refused.value)
@@ -161,7 +162,8 @@ def test_a_policy_with_a_way_around_its_budget_is_invalid(path: str, value: Any,
 def test_a_lax_rule_may_allow_other_data_and_helms_values_may_have_budgets() -> None:
     spec = changed(POLICY, "rules", [{**RULE, "data": ["open"]}, {**RULE, "name": "b", "approval": "Manual"}])
     values = {"data": spec["data"], "policy": changed(spec, "data", None)}
-    assert policy_in(yaml.safe_dump(json.loads(json.dumps(values))), "site.yaml") == PolicySpec.model_validate(spec)
+    read = policy_in(yaml.safe_dump(json.loads(json.dumps(values))), "site.yaml")
+    assert read == PolicySpec.model_validate({**spec, "storage": {}})
     with pytest.raises(JobFileError, match="stateClaim"):
         policy_in("rules: []\nlimits: {exchange: {secureAggregation: Required}}", "site.yaml")
 

@@ -186,7 +186,8 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
         decision = {**_verdict(raw), **origin, "workflow": (spec.get("workflow") or {}).get("type"), **asked, **under}
         study = spec.get("study") or {}
         decision |= {name: study.get(name) for name in ("title", "ethicsReference")}
-    start = {"attempt": job["attempt"], **asked, "claim": _claim(policy.get("spec") or {})}
+    claim = raw["status"].get("auditClaim") or _claim(policy.get("spec") or {})
+    start = {"attempt": job["attempt"], **asked, "claim": claim}
     return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan), _find_report(seen, plan))
 
 
@@ -262,10 +263,13 @@ def _continues(seen: ObservedSite, plan: Plan, run: int) -> bool:
 
 
 def _find_anchor(seen: ObservedSite) -> tuple[int, Head] | None:
-    """Return the latest run that has left the head of its chain, and that head, if the policy has audit.claim."""
-    if seen.policy is None or required_claim(seen.policy["spec"]) is None:
-        return None
+    """Return the latest run that has left the head of its chain, and that head, if its client must record."""
     heads = [(pod.run, pod.audit_head) for pod in seen.pods if pod.audit_head is not None]
+    if "auditClaim" in (seen.site_job.get("status") or {}):
+        recorded = {job.run for job in seen.jobs if job.has_own_claims}
+        heads = [(run, head) for run, head in heads if run in recorded]
+    elif seen.policy is None or required_claim(seen.policy["spec"]) is None:
+        return None
     return max(heads, key=lambda one: one[0], default=None)
 
 

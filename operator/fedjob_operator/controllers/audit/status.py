@@ -35,6 +35,8 @@ def state(policy: Raw, health: AuditHealth) -> State:
         return State(TRUE, "Audited", f"clients keep their logs on the claim {claim}")
     if claim := (policy["spec"].get("pods") or {}).get("stateClaim"):
         return State(TRUE, "Audited", f"clients keep their logs on the claim {claim} if they can; see audit.claim")
+    if "storage" in policy["spec"]:
+        return State(TRUE, "Audited", "clients keep their logs on the claims of their jobs")
     return State(TRUE, "ClientsInPodLogs", "clients' entries are only in the logs of their pods; set audit.claim")
 
 

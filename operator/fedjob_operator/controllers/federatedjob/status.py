@@ -40,7 +40,7 @@ _ENDED = frozenset({"Complete", "Failed"})  # final states in a server's report
 _REPORTED = ("progress", "metrics", "model")
 _SITE_KEYS = (
     "namespace", "state", "reason", "message", "restarts", "forgiven", "restartRound", "absentSince", "cpuSeconds",
-    "gpuSeconds", "remote",
+    "gpuSeconds", "remote", "keepsState",
 )  # fmt: skip
 _KEYS = (
     "adoption", "restoredClaim",
@@ -363,6 +363,8 @@ def _sites(facts: StatusInput) -> list[dict[str, Any]]:
 
 def _site(view: SiteView, seen: Observed, before: Raw) -> dict[str, Any]:
     site = seen.sites.get(view.name)
+    site_job = next((each for each in seen.site_jobs if each.site == view.name), None)
+    keeps_state = before.get("keepsState") if site_job is None else site_job.keeps_state
     return {
         "name": view.name,
         **_place(site, seen, before),
@@ -374,6 +376,7 @@ def _site(view: SiteView, seen: Observed, before: Raw) -> dict[str, Any]:
         "restartRound": view.at_round,
         **({"cpuSeconds": view.cpu_seconds} if view.cpu_seconds else {}),
         **({"gpuSeconds": view.gpu_seconds} if view.gpu_seconds else {}),
+        **({"keepsState": True} if keeps_state else {}),
     }
 
 

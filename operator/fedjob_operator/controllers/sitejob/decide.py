@@ -35,13 +35,13 @@ from fedjob.trust.policy.rules import seconds_to_expiry
 
 from ... import names
 from ...resources import diagnosis, legacy
-from ...resources.observed import ObservedSite
+from ...resources.observed import ObservedSite, Raw
 from ...resources.plan import NOTHING, Plan
 from ...resources.trust import Trust
 from ...settings import Settings
 from ..common.conditions import TRUE, State
 from ..common.manifests.meta import Owner
-from . import acceptance, client_certificate, last_words, phases, progress, script_run, studies
+from . import acceptance, client_certificate, job_claims, last_words, phases, progress, script_run, studies
 from .context import Context
 from .manifests import outputs, state
 from .manifests.client import ClientContext
@@ -84,6 +84,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
     client = _describe_client(seen, spec, policy, decision, settings)
     if coverage.approval is not None:
         client = replace(client, pinned_image=pin_image(spec).trainer.image)
+    seen = replace(seen, volumes=_describe_volumes(client))
     # The hub reads the status, so no later step may see a termination message that has to stay at the site.
     seen = last_words.as_told(seen, spec, policy)
     return _plan_accepted_assignment(Context(seen, client, accepted, now, trust), decision)
@@ -104,11 +105,12 @@ def _plan_accepted_assignment(context: Context, decision: Decision) -> Plan:
 
 
 def _describe_client(
-    seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec, decision: Decision, settings: Settings
+    seen: ObservedSite, spec: SiteJobSpec, given_policy: PolicySpec, decision: Decision, settings: Settings
 ) -> ClientContext:
     """Return an accepted assignment as the input of the manifest builders."""
     metadata = seen.site_job["metadata"]
     owner = Owner(names.SITE_JOB, metadata["namespace"], metadata["name"], metadata["uid"])
+    policy = job_claims.complete_policy(given_policy, spec, seen)
     state_record = state.recorded(seen.children)
     if policy.pods.state_claim and not state_record:
         state_record = state.first_record(owner, spec, decision.data)
@@ -124,7 +126,18 @@ def _describe_client(
         state=state_record,
         # A pending pod would be replaced as outdated, and take its error with it.
         lacks_shell=any(diagnosis.lacks_shell(pod.words) for pod in seen.pods if not pod.live),
+        own_claims=job_claims.describe_claims(policy, spec, owner.namespace),
+        given_policy=given_policy,
     )
+
+
+def _describe_volumes(client: ClientContext) -> Raw:
+    """Return the fields of the status that tell where the client keeps its state and its audit log."""
+    has_own_audit_claim = client.policy.audit.claim != client.shared_policy.audit.claim
+    return {
+        "keepsState": True if client.policy.pods.state_claim else None,
+        "auditClaim": client.policy.audit.claim if has_own_audit_claim else None,
+    }
 
 
 def _reconcile_when_rule_expires(plan: Plan, seen: ObservedSite, now: datetime) -> Plan:

@@ -16,7 +16,7 @@ from ...resources.observed import ObservedSite, condition, is_of_complete_job
 from ...resources.plan import NOTHING, Plan
 from ..common import refused, sidecars
 from ..common.conditions import FALSE, TRUE, State, present
-from . import client_jobs, progress, script_run, status
+from . import client_jobs, job_claims, progress, script_run, status
 from .client_certificate import CertificateStep
 from .context import Context
 from .script_run import NOT_STARTED, SiteStep
@@ -144,10 +144,14 @@ def plan_running(context: Context, certificate: CertificateStep) -> Plan:
     seen = context.seen
     before = script_run.recall(seen)
     step = script_run.step(before, seen, context.spec, context.now)
+    step = replace(step, running=job_claims.add_remedy(step.running, seen.pods, context.client.own_claims))
+    # A pod may be stuck because a claim was deleted, or has a class that the site has corrected since.
+    needs_claims = step.start or any(refused.is_stuck(job, seen.pods) for job in seen.jobs)
     is_new_attempt = before.attempt != context.spec.job.attempt
     return replace(
         status.compose(seen, step, context.accepted, context.now, run_stops=is_new_attempt),
         issue=certificate.issue,
+        claims=context.client.own_claims if needs_claims else (),
         apply=client_jobs.update_supporting_objects(context),
         create=client_jobs.create_run(context, step.script.run, is_first=before.run == 0) if step.start else (),
         delete=client_jobs.delete_obsolete(context, step.script),

@@ -456,7 +456,7 @@ class ModelSpec(Part):
     )
     deliver: bool | None = Field(
         default=None,
-        description="Whether sites that name a volume for it (outputs.claim of their SitePolicy) get the final model, "
+        description="Whether sites with a volume for it (storage or outputs.claim of their SitePolicy) get the final model, "
         "or their part of other results. "
         "Default: true.",
     )
@@ -744,8 +744,8 @@ class JobSpec(Part):
     suspend: bool = Field(
         default=False,
         description="Whether the job is paused. The open round is completed first, then the pods are removed. "
-        "The job keeps its state, and false resumes it. With workflow.options.publish false, only a site's "
-        "pods.stateClaim keeps the model meanwhile.",
+        "The job keeps its checkpoint, and false resumes it. A script's state, and with workflow.options.publish "
+        "false the model, stay on the volumes of the sites.",
     )
     resume_after_attempt: int | None = Field(
         default=None,

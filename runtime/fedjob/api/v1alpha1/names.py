@@ -16,6 +16,7 @@ REFERENCES_LABEL: Final = f"{GROUP}/references"  # on a Job whose script reads t
 RUN_LABEL: Final = f"{GROUP}/run"  # number of the server's or a site's run: 1, 2, …
 REMOTE_LABEL: Final = f"{GROUP}/remote"  # of SiteJobs at the hub whose site is in another cluster, and runs them
 # Annotations of a SiteJob. They are no fields, because an earlier operator stops judging a spec with an unknown one.
+RECORDS: Final = "records"  # role of the claim for outputs and the audit log that a site creates for a job
 COMPLETE_ANNOTATION: Final = f"{GROUP}/job-complete"  # "true" once the scripts of a complete job have had their time
 ENDED_ANNOTATION: Final = f"{GROUP}/job-ended"  # "true" in the hub's cluster, while the job is complete or has failed
 RETRY_ANNOTATION: Final = f"{GROUP}/retry"  # on a FederatedJob; see `api.retries`

@@ -151,7 +151,8 @@ class ExchangeLimits(Part):
     )
     secure_aggregation: Literal["Optional", "Required"] = Field(
         default="Optional",
-        description="Required: jobs without privacy.secureAggregation: Masks are refused. It needs pods.stateClaim.",
+        description="Required: jobs without privacy.secureAggregation: Masks are refused. It needs storage or "
+        "pods.stateClaim.",
     )
     accept: tuple[ProtectionReason, ...] | None = Field(
         default=None,
@@ -216,8 +217,8 @@ class SitePods(Part):
         default=None,
         description="PersistentVolumeClaim for what scripts keep between rounds, such as the state of an optimizer. "
         "Each SiteJob has a folder of its name there. Unless the claim is also in data, the kubelet may change the group "
-        "of all its files to the pods' fsGroup. Jobs with differential privacy need it. Default: the state is lost with "
-        "the pod.",
+        "of all its files to the pods' fsGroup. Default: a claim of each job from storage; without that, the state is "
+        "lost with the pod, and jobs with differential privacy are refused.",
     )
     node_selector: dict[LabelKey, LabelValue] = Field(
         default_factory=dict,
@@ -284,8 +285,9 @@ class SiteAudit(Part):
         default=None,
         description="PersistentVolumeClaim for the logs, with a folder for each SiteJob. With it, a client sends "
         "nothing that it cannot record. The operator archives its own "
-        "log there. Default: clients use pods.stateClaim without these guarantees, or else only their pods' logs, and "
-        "the operator creates the claim fj-audit-archive when it needs one.",
+        "log there. Default: clients use pods.stateClaim without these guarantees, or else a claim of each job from "
+        "storage, or else only their pods' logs; the operator creates the claim fj-audit-archive when it "
+        "needs one.",
     )
 
 
@@ -295,8 +297,37 @@ class SiteOutputs(Part):
     claim: DnsName | None = Field(
         default=None,
         description="PersistentVolumeClaim with a folder for each job, below outputs/JOB: the final model, a record of "
-        "rounds and bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: the site gets no "
-        "final model, and the script's files are lost with the pod.",
+        "rounds and bytes, and what the script writes to FEDJOB_OUTPUT. Not a claim in data. Default: a claim of each "
+        "job from storage; without that, the site gets no final model, and the script's files are lost with the pod.",
+    )
+
+
+class SiteStorage(Part):
+    """The PersistentVolumeClaims that the operator creates for each job: one for its state, one for its records."""
+
+    storage_class_name: DnsName | None = Field(
+        default=None, description="StorageClass of the claims. Default: the cluster's default."
+    )
+    access_mode: Literal["ReadWriteOnce", "ReadWriteMany"] = Field(
+        default="ReadWriteOnce",
+        description="Access mode of the claims. A script on several nodes gets claims only with ReadWriteMany.",
+    )
+    state_size: ByteCount = Field(
+        default="20Gi",
+        description="Size of the claim for a script's state and for models in transfer. A job with a higher "
+        "trainer.resources.limits.ephemeral-storage gets that instead.",
+    )
+    records_size: ByteCount = Field(
+        default="10Gi",
+        description="Size of the claim for the final model, the script's outputs, its audit log and its privacy "
+        "records. The operator never deletes it.",
+    )
+    keep_days: int = Field(
+        default=14,
+        ge=1,
+        le=36_500,
+        description="Days after which the claim with the state of a complete or deleted job is deleted, unless the "
+        "job's model is only at the sites.",
     )
 
 
@@ -664,6 +695,11 @@ class PolicySpec(Part):
     metrics: SiteMetrics = Field(default_factory=SiteMetrics, description="Access to the metrics of the site's pods.")
     audit: SiteAudit = Field(default_factory=SiteAudit, description="Storage of the clients' audit logs.")
     outputs: SiteOutputs = Field(default_factory=SiteOutputs, description="Storage of what jobs leave at the site.")
+    storage: SiteStorage | None = Field(
+        default=None,
+        description="Claims that the operator creates for each job, in place of those of pods.stateClaim, audit.claim "
+        "and outputs.claim that are not set. The chart fedjob-site sets it. Default: none.",
+    )
     bases: SiteBases | None = Field(
         default=None, description="The base models of jobs, and their storage. Default: the defaults of its fields."
     )
@@ -690,7 +726,7 @@ class PolicySpec(Part):
         default=(),
         strict=False,
         max_length=MOST_BUDGETS,
-        description="Privacy budgets that entries of data refer to, each name once. They need pods.stateClaim. "
+        description="Privacy budgets that entries of data refer to, each name once. They need storage or pods.stateClaim. "
         "Default: none.",
     )
     ca_bundle: CaBundle | None = Field(
@@ -753,10 +789,12 @@ class PolicySpec(Part):
     def _broken_state_rules(self) -> Iterator[Broken]:
         field, claim = ("pods", "stateClaim"), self.pods.state_claim
         required = self.limits.exchange.secure_aggregation == "Required"
-        if claim is None and required:
-            yield Broken(field, None, "a claim with secureAggregation: Required; clients record there what they open")
-        elif claim is None and self.budgets:
-            yield Broken(field, None, "a claim with budgets; clients count their rounds there")
+        has_volume = claim is not None or self.storage is not None
+        if required and not has_volume:
+            why = "clients record there what they open"
+            yield Broken(field, None, f"a claim with secureAggregation: Required, unless storage is set; {why}")
+        elif self.budgets and not has_volume:
+            yield Broken(field, None, "a claim with budgets, unless storage is set; clients count their rounds there")
         if self.budgets and any(volume.claim == claim for volume in self.data):
             yield Broken(field, claim, "a claim that is not in data, with budgets: it holds state without noise")
 

@@ -140,7 +140,8 @@ _PODS: Final = {
         "The PersistentVolumeClaim that the pod mounts is not bound: its StorageClass is missing, or its provisioner "
         "is missing, fails or is slow.",
         "Install or repair the provisioner of the claim's StorageClass, or create the StorageClass or a default one. "
-        "A new job can name another for its server in spec.server.storage.storageClassName.",
+        "A new job can name another for its server in spec.server.storage.storageClassName, and a site for its "
+        "scripts in storage.storageClassName of its chart.",
         promise="The pod starts automatically once the claim is bound.",
     ),
     "MountFailed": Reason(
@@ -294,7 +295,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Wait, suspend another job, or raise jobsAtOnce of the hub's chart.",
             ),
             "Suspended": Reason(
-                "spec.suspend is true. The job has no pods and keeps its state.", "Set spec.suspend to false."
+                "spec.suspend is true. The job has no pods and keeps its checkpoint.", "Set spec.suspend to false."
             ),
             "Suspending": Reason("spec.suspend is true. The open round is completed first."),
             "Resuming": Reason("The job is about to continue after a failure, or with other sites."),
@@ -575,7 +576,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
     "Suspended": Condition(
         "spec.suspend is true, and the job has no pods.",
         {
-            "Suspended": Reason("The job is paused and keeps its state.", "Set spec.suspend to false."),
+            "Suspended": Reason("The job is paused and keeps its checkpoint.", "Set spec.suspend to false."),
             "Suspending": Reason("The open round is completed first."),
             "NotSuspended": Reason("spec.suspend is false."),
         },
@@ -872,7 +873,7 @@ POLICY_CONDITIONS: Final[Mapping[str, Condition]] = {
             "Audited": Reason("The clients' logs are on a claim of the site."),
             "ClientsInPodLogs": Reason(
                 "The policy names no claim, so the clients' entries are only in the logs of their pods.",
-                "To keep them, set spec.audit.claim.",
+                "To keep them, set spec.storage or spec.audit.claim.",
             ),
             "AuditNotArchived": Reason(
                 "The operator cannot move old entries of its log to the archive, so the log grows.",

@@ -252,6 +252,12 @@ class SiteJobStatus(Status):
         default=None, description="The site's part in the job over all runs, as its client counts it."
     )
     outputs: JobOutputs | None = Field(default=None, description="The job's folder on the site's outputs.claim.")
+    keeps_state: bool | None = Field(
+        default=None, description="True if the script's state is on a volume, and so outlives its pod."
+    )
+    audit_claim: DnsName | None = Field(
+        default=None, description="PersistentVolumeClaim with the client's audit log, if it is the job's own."
+    )
     last_termination: Sentence | None = Field(
         default=None, description="Termination message of the last process that ended."
     )

@@ -251,6 +251,9 @@ class SiteState(Part):
     drift: Amount | None = Field(
         default=None, description="Euclidean distance of the site's last update from the model that it started from."
     )
+    keeps_state: bool | None = Field(
+        default=None, description="True if the site has reported that the script's state outlives its pod."
+    )
     cpu_seconds: Count | None = Field(
         default=None, description="CPUs reserved by the site's pods, multiplied by seconds, over all finished runs."
     )

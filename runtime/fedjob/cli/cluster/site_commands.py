@@ -130,7 +130,10 @@ def download(
         str, typer.Option(help="The job's folder, or its beginning, if the job's name has several.", show_default=False)
     ] = "",
     claim: Annotated[
-        str, typer.Option(help="Claim to read. Default: outputs.claim of the SitePolicy.", show_default=False)
+        str,
+        typer.Option(
+            help="Claim to read. Default: outputs.claim of the policy, else the job's own.", show_default=False
+        ),
     ] = "",
     max_gib: Annotated[int, typer.Option(min=1, help="Most GiB to copy beside the model.")] = OUTPUT_BYTES.value >> 30,
     image: Annotated[

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from ...api.v1alpha1.names import FEDERATED_JOB
+from ...api.v1alpha1.reasons import REMOVED
 from ...base.program import program
+from ...base.text.formatting import names_text
 from ..client import FIELD_MANAGER, MERGE, Connection
 from ..errors import ApiFailure, JobNotFound, JobStateError
 from ..events import announce, notify
@@ -88,9 +90,19 @@ async def pause(cluster: Connection, job: Raw) -> None:
         return
     running = ((job.get("status") or {}).get("progress") or {}).get("state") == "Running"
     first = "stops after its current round" if running else "is suspended"
-    announce(f"{name} {first} and keeps its state; resume it with: {next_steps.call('resume', job)}")
-    if running and not publishes(job):
-        notify("its model is only at the sites, and is lost with their pods unless one has pods.stateClaim")
+    at_risk = list_sites_without_volume(job)
+    kept = "its checkpoint" if at_risk else "its state"
+    announce(f"{name} {first} and keeps {kept}; resume it with: {next_steps.call('resume', job)}")
+    if at_risk:
+        lost = "the script's state" if publishes(job) else "the script's state and their copies of the model"
+        notify(f"warning: sites that report no state volume may lose {lost} with their pods: {names_text(at_risk)}")
+
+
+def list_sites_without_volume(job: Raw) -> list[str]:
+    """Return the sites whose script may be running, and that have not said that its state outlives its pod."""
+    sites = (job.get("status") or {}).get("sites") or ()
+    started = (site for site in sites if site.get("state") == "Running" or site.get("answered"))
+    return [site["name"] for site in started if site.get("state") != REMOVED and not site.get("keepsState")]
 
 
 async def patch(cluster: Connection, job: Raw, spec: Raw, annotations: Raw | None = None) -> Raw:

@@ -100,7 +100,7 @@ async def _tell(cluster: Connection, before: Raw, job: Raw, *, from_start: bool 
         place = "from the checkpoint on its volume"  # only its server can read the round
     announce(f"{name} resumed {place}; watch it with: {call('status', job)} -w")
     if _has_failed(before) and done and stored(job).spec.workflow.traits.models_stay_at_sites:
-        notify("its model is at the sites: it continues only if one has kept it on its pods.stateClaim")
+        notify("its model is at the sites: it continues only if one has kept it on its state volume")
     return job
 
 

@@ -80,7 +80,7 @@ def check_published(job: Raw) -> None:
     if not has_global_model(job):
         raise ClusterError(f"{name} has no global model; get its results with: {call('download', job)}")
     if not publishes(job):
-        how = f"ask a site with outputs.claim to run `{program()} site download`"
+        how = f"ask a site to run `{program()} site download`"
         raise ClusterError(f"{name} leaves its model at the sites (spec.workflow.options.publish is false); {how}")
 
 

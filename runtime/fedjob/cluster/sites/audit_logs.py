@@ -7,8 +7,8 @@ import tarfile
 import tempfile
 
 from ...api.limits import AUDIT_FILE
-from ...api.v1alpha1.names import CONFIG_MAP, STATE_FOLDER, VOLUME_CLAIM
-from ...base.text.formatting import plural
+from ...api.v1alpha1.names import CONFIG_MAP, JOB_LABEL, RECORDS, ROLE_LABEL, STATE_FOLDER, VOLUME_CLAIM
+from ...base.text.formatting import names_text, plural
 from ...trust.audit import AUDIT_FOLDER, SEGMENT_LABEL, verification
 from ...trust.audit.logs import Finding, Logs
 from ..client import Connection
@@ -82,11 +82,13 @@ def notes(logs: Logs, *, clients_read: bool, archives_read: bool) -> list[Findin
             Finding("archive", f"older entries are on the claim {', '.join(sorted(holders))}, and were not read")
         )
     if without := _claims_of_runs(logs).count(None):
-        how = "read one with `kubectl -n NAMESPACE logs POD | fedjob audit show -`, and set the policy's audit.claim"
+        how = "read one with `kubectl -n NAMESPACE logs POD | fedjob audit show -`, and set storage or audit.claim in the policy"
         said = f"{plural(without, 'run')} had no claim, so that entries are only in the logs of pods; {how}"
         found.append(Finding("clients", said))
     if not clients_read and (unread := claims(logs)):
-        found.append(Finding("clients", f"their logs are on the claim {', '.join(unread)}; add --clients to read them"))
+        found.append(
+            Finding("clients", f"their logs are on the claim {names_text(unread)}; add --clients to read them")
+        )
     return found
 
 
@@ -99,15 +101,19 @@ async def _read_claim(logs: Logs, cluster: Connection, claim: str, image: str | 
     """Add the files of one kind of writer from a claim."""
     what = f"get the persistentvolumeclaim {claim} in namespace {cluster.namespace}"
     try:
-        await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), what)
+        found = await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), what)
     except ApiFailure as e:
         if e.status != 404:
             raise
         logs.notes.append(Finding(f"claim {claim}", "does not exist any more"))
         return
+    is_of_one_job = (found["metadata"].get("labels") or {}).get(ROLE_LABEL) == RECORDS
+    if is_of_one_job and not found["spec"].get("volumeName"):
+        return  # no pod has mounted it, and a reader would wait for a volume or choose the job's node
+    job = found["metadata"]["labels"].get(JOB_LABEL, "") if is_of_one_job else ""
     command = ["python", "-c", _AS_TAR, f"{STATE_FOLDER}/", str(AUDIT_FILE.value + 1), FILES_ON_CLAIM[writer]]
     with tempfile.TemporaryFile() as copy:
-        async with reader(cluster, reader_pod.Purpose(claim, folder=AUDIT_FOLDER), image) as pod:
+        async with reader(cluster, reader_pod.Purpose(claim, job, folder=AUDIT_FOLDER), image) as pod:
             try:
                 async for data in cluster.execute(cluster.namespace, pod, reader_pod.READER, command):
                     copy.write(data)

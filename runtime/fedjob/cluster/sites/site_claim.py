@@ -49,7 +49,7 @@ async def reader(cluster: Connection, purpose: Purpose, image: str | None) -> As
     client = site_pod.choose_client(await list_if_allowed(cluster, JOB, namespace, _CLIENTS), purpose.job)
     ranges = await list_if_allowed(cluster, LIMIT_RANGE, namespace)
     pods = [
-        pod
+        site_pod.beside_clients(pod, purpose.job)
         for template in site_pod.templates(policy.get("spec") or {}, defaults, client)
         for each in images
         for pod in reader_pod.candidates(purpose, each, template, ranges)

@@ -1,4 +1,4 @@
-"""`fedjob site download`: a job's folder on a site's outputs.claim, through a temporary pod."""
+"""`fedjob site download`: a job's folder on its own claim or on the site's outputs.claim, through a temporary pod."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...api.limits import OUTPUT_FILES
-from ...api.v1alpha1.names import SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
+from ...api.v1alpha1.names import JOB_LABEL, RECORDS, ROLE_LABEL, SITE_POLICY, STATE_FOLDER, VOLUME_CLAIM
 from ...base.text.formatting import bytes_text, plural
 from ...base.text.sanitize import one_line
 from ...server.read_file import SIZE_BYTES
@@ -62,25 +62,45 @@ async def run(cluster: Connection, asked: Request) -> None:
     """Copy a job's folder."""
     from . import site_claim
 
-    claim = asked.claim or await _claim_of_policy(cluster)
+    claim = asked.claim or await _choose_claim(cluster, asked.job)
     await cluster.get(VOLUME_CLAIM.path(cluster.namespace, claim), f"get the persistentvolumeclaim {claim}")
     async with site_claim.reader(cluster, Purpose(claim, asked.job), asked.image) as pod:
         await copy(partial(_in_pod, cluster, pod), asked, claim)
 
 
-async def _claim_of_policy(cluster: Connection) -> str:
+async def _choose_claim(cluster: Connection, job: str) -> str:
+    """Return the policy's outputs.claim, else the job's own claim, which outlives the policy. Raises ClusterError."""
     namespace = cluster.namespace
     try:
-        policy = await cluster.get(
-            SITE_POLICY.path(namespace, "default"), f"get the SitePolicy of namespace {namespace}"
-        )
+        what = f"get the SitePolicy of namespace {namespace}"
+        policy = (await cluster.get(SITE_POLICY.path(namespace, "default"), what))["spec"]
     except ApiFailure as e:
         if e.status != 404:
             raise
-        raise ClusterError(f"namespace {namespace} has no SitePolicy; name the site's namespace, or --claim") from None
-    if claim := (policy["spec"].get("outputs") or {}).get("claim"):
+        policy = None
+    shared = (policy.get("outputs") or {}).get("claim") if policy else None
+    if claim := shared or await _find_own_claim(cluster, job):
         return str(claim)
+    if policy is None:
+        raise ClusterError(f"namespace {namespace} has no SitePolicy; name the site's namespace, or --claim")
+    if "storage" in policy:
+        listing = f"kubectl -n {namespace} get pvc -l {ROLE_LABEL}={RECORDS} -L {JOB_LABEL}"
+        raise ClusterError(f"found no claim of a job {job} in namespace {namespace}; list them with: {listing}")
     raise ClusterError(f"the SitePolicy of {namespace} has no spec.outputs.claim; name an earlier one with --claim")
+
+
+async def _find_own_claim(cluster: Connection, job: str) -> str:
+    """Return the claim that the site has created for a job's records, "" without one. Raises ClusterError for several."""
+    from ..volumes.temporary_pod import list_if_allowed
+
+    query = [("labelSelector", f"{JOB_LABEL}={job},{ROLE_LABEL}={RECORDS}")]
+    listed = await list_if_allowed(cluster, VOLUME_CLAIM, cluster.namespace, query)
+    bound = [claim["metadata"] for claim in listed if claim["spec"].get("volumeName")]
+    if len(bound) <= 1:
+        return str(bound[0]["name"]) if bound else ""
+    for claim in sorted(bound, key=lambda claim: claim["creationTimestamp"])[-_SHOWN:]:
+        notify(f"{claim['name']}: began {datetime.fromisoformat(claim['creationTimestamp']):{_TIME}}")
+    raise ClusterError(f"{len(bound)} jobs were named {job}; choose one with --claim")
 
 
 async def _in_pod(cluster: Connection, pod: str, *arguments: object) -> AsyncGenerator[bytes]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from ...api.helper_pod import tolerate_devices
-from ...api.v1alpha1.names import JOB_LABEL, SITE_LABEL, USER
+from ...api.v1alpha1.names import CLIENT, JOB_LABEL, ROLE_LABEL, SITE_LABEL, USER
 
 Raw = Mapping[str, Any]
 
@@ -48,6 +48,16 @@ def templates(policy: Raw, defaults: Raw, client: Raw | None) -> list[dict[str, 
     for choices in itertools.islice(_list_choices(policy, defaults), _MOST_TEMPLATES):
         found.append(_build_template(policy, defaults, {"spec": choices}))
     return found
+
+
+def beside_clients(pod: Raw, job: str) -> dict[str, Any]:
+    """Return a pod that prefers the node of a job's running client, as only one node can mount most volumes."""
+    if not job:
+        return dict(pod)
+    clients = {"matchLabels": {JOB_LABEL: job, ROLE_LABEL: CLIENT}}
+    term = {"weight": 100, "podAffinityTerm": {"labelSelector": clients, "topologyKey": "kubernetes.io/hostname"}}
+    affinity = {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [term]}}
+    return {**pod, "spec": {**pod["spec"], "affinity": affinity}}
 
 
 def _list_choices(policy: Raw, defaults: Raw) -> Iterator[dict[str, Any]]:

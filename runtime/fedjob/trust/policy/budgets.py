@@ -27,6 +27,7 @@ from fedjob.api.v1alpha1.fields import Part
 from fedjob.base.text.formatting import plural
 from fedjob.privacy.differential_privacy.settings import mechanism, noise_of
 from fedjob.trust.policy.approval import assignment_digest
+from fedjob.trust.policy.storage import identify_privacy_volume
 from fedjob.trust.policy.verdict import Objection
 
 
@@ -137,7 +138,7 @@ def quote(policy: PolicySpec, spec: SiteJobSpec, account: Account) -> Quote | No
         uid=account.uid,
         digest=assignment_digest(spec),
         claim=entry.claim,
-        mounts=hashlib.sha256(f"{entry.sub_path or ''} {policy.pods.state_claim}".encode()).hexdigest(),
+        mounts=hashlib.sha256(f"{entry.sub_path or ''} {identify_privacy_volume(policy, spec)}".encode()).hexdigest(),
         unit=noise.unit,
         **mechanism(noise, spec.workflow.rounds)._asdict(),
     )

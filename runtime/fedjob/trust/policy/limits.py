@@ -18,6 +18,7 @@ from fedjob.api.v1alpha1.workflows import traits_of
 from fedjob.api.v1alpha1.workflows.peer import PeerOptions, PeerWorkflow
 from fedjob.trust.policy.aggregates import fewest_sites
 from fedjob.trust.policy.allow_list import covers, taint
+from fedjob.trust.policy.storage import explain_missing_state_volume
 from fedjob.trust.policy.verdict import Objection, by_limit, unlisted
 
 
@@ -31,11 +32,7 @@ def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objectio
     yield from _check_threshold(policy.limits.exchange, assignment)
     yield from _check_acceptances(policy.limits.exchange, assignment)
     yield from _unpinned(policy, assignment)
-    if assignment.privacy.differential is not None and pods.state_claim is None:
-        yield Objection(
-            "privacy.differential: needs a volume on which the client counts its rounds; the site's administrator "
-            "names one in the SitePolicy (pods.stateClaim)"
-        )
+    yield from _check_state_volume(policy, assignment)
     if isinstance(assignment.workflow, PeerWorkflow):
         yield from _holding(policy, assignment.workflow.options)
     own = [pods.runtime_class_name] if pods.runtime_class_name else []
@@ -126,10 +123,19 @@ def _holding(policy: PolicySpec, options: PeerOptions) -> Iterator[Objection]:
     """Check what a workflow needs whose models stay at the sites."""
     if options.peers == "Direct" and not policy.peers.namespaces:
         yield Objection("workflow.options.peers: Direct is not allowed, use Auto or Relay (peers.namespaces: none)")
-    if not options.publish and policy.pods.state_claim is None:
-        yield Objection(
-            "workflow.options.publish: false needs a volume, or a suspension would lose the model (pods.stateClaim)"
-        )
+
+
+def _check_state_volume(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
+    """Check that a job whose guarantees depend on the site's state gets a volume for it."""
+    fix = explain_missing_state_volume(policy, assignment)
+    if fix is None:
+        return
+    if assignment.privacy.differential is not None:
+        yield Objection(f"privacy.differential: needs a volume on which the client counts its rounds; {fix}")
+    if policy.limits.exchange.secure_aggregation == "Required":
+        yield Objection(f"privacy.secureAggregation: needs a volume on which the client records what it opens; {fix}")
+    if isinstance(assignment.workflow, PeerWorkflow) and not assignment.workflow.options.publish:
+        yield Objection(f"workflow.options.publish: false needs a volume, or a suspension would lose the model; {fix}")
 
 
 def _amounts(most_of: Mapping[str, str], trainer: AssignedTrainer) -> Iterator[Objection]:

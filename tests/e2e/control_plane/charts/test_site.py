@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from fedjob.api import SitePolicy
+from fedjob.api.v1alpha1.policy import SiteStorage
 from fedjob.jobfile.resources import load_policy
 from fedjob_operator import names
 from harness.kubernetes.helm import ROOT, Helm, HelmError, one
@@ -67,6 +68,19 @@ def test_the_policy_is_one_that_the_runtime_reads_and_without_rules_lets_nothing
     assert "caBundle" not in bare["spec"]
 
 
+def test_jobs_get_claims_unless_the_site_opts_out(helm: Helm) -> None:
+    def render(*values: str) -> Any:
+        found = helm.template("fedjob-site", "--set", ",".join(("site.name=a", *values)))
+        assert "PersistentVolumeClaim" not in {each["kind"] for each in found}  # an unused one would block --wait
+        return one(found, "SitePolicy")["spec"].get("storage")
+
+    defaults = SiteStorage().model_dump(exclude_none=True)
+    assert render() == defaults
+    assert render("storage=null") == defaults  # as after an upgrade with --reuse-values
+    assert render("storage.storageClassName=fast") == {**defaults, "storageClassName": "fast"}
+    assert render("storage.enabled=false") is None
+
+
 @pytest.mark.parametrize(
     ("value", "field"),
     [
@@ -93,7 +107,8 @@ def test_the_notes_tell_a_site_without_a_claim_where_its_clients_record(installe
     def notes(*more: str) -> str:
         return installer.run("install", "site", CHART, "--dry-run=client", *more).partition("NOTES:")[2]
 
-    assert "only in the logs of the clients' pods" in notes("--set=site.name=a")
+    assert "only in the logs of the clients' pods" in notes("--set=site.name=a,storage.enabled=false")
+    assert "no\ndefault StorageClass" in notes("--set=site.name=a")
     assert "only in the logs" not in notes("-f", values)
 
 

@@ -180,7 +180,9 @@ def test_a_site_of_0_1_grants_nothing_unless_it_chooses_to(release: Release, ver
 def test_a_site_with_default_values_needs_no_flags(release: Release) -> None:
     release.install("fedjob-site", [releases.V0_5], "--set=site.name=a")
     for how in (REUSE, RESET):
-        assert grants(release.upgrade("fedjob-site", how))
+        objects = release.upgrade("fedjob-site", how)
+        assert grants(objects)
+        assert one(objects, "SitePolicy")["spec"]["storage"]["keepDays"] == 14
 
 
 def test_an_upgrade_of_the_site_restores_an_erased_floor(release: Release, admin: Kube) -> None:

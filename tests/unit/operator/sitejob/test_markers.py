@@ -58,6 +58,7 @@ POLICY = {
     "metrics": {"scrapeFrom": ["mkscraper"]},
     "audit": {"claim": "mkaudit"},
     "outputs": {"claim": "mkoutputs"},
+    "storage": {"storageClassName": "mkclass"},
     "bases": {"claim": "mkbases", "copies": [{"digest": "0" * 64, "claim": "mkcopies", "subPath": "mkcopy"}]},
     "peers": {"namespaces": ["mkpeer"], "keys": [{"site": "mkpinned", "fingerprint": DIGEST}]},
     "data": [
@@ -100,7 +101,8 @@ def test_the_policy_has_a_marker_in_every_text_that_can_hold_one() -> None:
         "suspend", "floor", "exchange", "maxRounds", "maxNorm", "lastWords", "minSites", "peerEncryption", "effect",
         "tolerationSeconds", "readOnly", "supplementalGroups", "runAsUser", "runAsGroup", "fsGroup",
         "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv", "studyApproval",
-        "publish", "direct", "accept", "quota", "minCount", "pooledThresholds",
+        "publish", "direct", "accept", "quota", "minCount", "pooledThresholds", "accessMode", "stateSize",
+        "recordsSize", "keepDays",
     }  # fmt: skip
     assert fields - without_text - set(re.findall(r'"(\w+)":', json.dumps(POLICY))) == set()
 

@@ -195,7 +195,11 @@ def test_limits_are_checked_before_rules_and_all_violations_are_listed() -> None
     ("options", "policy", "says"),
     [
         ({"peers": "Direct"}, {"peers": {"namespaces": ["b"]}}, "Auto or Relay (peers.namespaces: none)"),
-        ({"publish": False, "evaluate": True}, {"pods": {"stateClaim": "c"}}, "lose the model (pods.stateClaim)"),
+        (
+            {"publish": False, "evaluate": True},
+            {"pods": {"stateClaim": "c"}},
+            "lose the model; the site's administrator sets storage or pods.stateClaim in the SitePolicy",
+        ),
     ],
 )
 def test_a_job_that_bypasses_the_server_needs_a_setting_of_the_site(options: Any, policy: Any, says: str) -> None:

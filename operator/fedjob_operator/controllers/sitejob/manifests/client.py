@@ -78,6 +78,7 @@ class ClientContext:
     outputs: the job's folder on outputs.claim. progress: what earlier clients have counted.
     state: the record of its folder on pods.stateClaim. lacks_shell: an earlier pod has found no /bin/sh in the image.
     pinned_image: replaces that of `spec` under the approval of a study.
+    own_claims: those that the site creates for this job. `policy` names them, and `given_policy` does not.
     """
 
     owner: Owner
@@ -91,6 +92,8 @@ class ClientContext:
     state: str = ""
     lacks_shell: bool = False
     pinned_image: str = ""
+    own_claims: tuple[Manifest, ...] = ()
+    given_policy: PolicySpec | None = None
 
     @property
     def labels(self) -> dict[str, str]:
@@ -111,6 +114,11 @@ class ClientContext:
     def audit_claim(self) -> str | None:
         """The claim for the client's audit log."""
         return self.policy.audit.claim or self.policy.pods.state_claim
+
+    @property
+    def shared_policy(self) -> PolicySpec:
+        """The policy with only the claims that all jobs share."""
+        return self.given_policy or self.policy
 
     @property
     def peer_namespaces(self) -> tuple[str, ...]:
@@ -227,6 +235,8 @@ def job(at: ClientContext, run: int) -> Create:
     demands[names.SETTINGS_ANNOTATION] = settings_digest.of_client(at.spec)
     if claim := at.policy.outputs.claim:
         demands[names.OUTPUTS_ANNOTATION] = f"{claim}/{at.outputs}"
+    if at.own_claims:
+        demands[names.OWN_CLAIMS_ANNOTATION] = "true"
     manifest = child(names.JOB, name, at.owner, tags, demands, spec=spec)
     return Create(manifest, require_no_live_pods=at.selector, default_requests=_choose_default_requests(at))
 
@@ -252,7 +262,7 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     if secret and secret not in at.settings.image_pull_secrets:
         made["imagePullSecrets"] = [*made.get("imagePullSecrets", ()), {"name": secret}]
     if at.spec.base is not None:
-        made = base_model.add_base(made, at.spec.base, at.policy, at.settings)
+        made = base_model.add_base(made, at.spec.base, at.shared_policy, at.settings)
     if at.spec.trainer.nodes > 1:
         made["subdomain"] = at.owner.name
     asked = [toleration.model_dump(exclude_none=True) for toleration in scheduling.tolerations]
@@ -311,7 +321,8 @@ def _privacy_mounts(at: ClientContext) -> list[dict[str, Any]]:
     if not (at.policy.pods.state_claim and (at.spec.privacy.masks or at.spec.privacy.differential)):
         return []
     folder = f"{names.PRIVACY_FOLDER}/{privacy_folder(at.spec, at.data.claim if at.data else None)}"
-    return [mount("state", names.PRIVACY_MOUNT, read_only=False, sub_path=folder)]
+    volume = "state" if at.shared_policy.pods.state_claim else "audit"  # a job's own claim for state is deleted
+    return [mount(volume, names.PRIVACY_MOUNT, read_only=False, sub_path=folder)]
 
 
 def _audit_mounts(at: ClientContext) -> list[dict[str, Any]]:
