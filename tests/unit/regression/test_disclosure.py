@@ -4,6 +4,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from fedjob import JobFailed
+from fedjob.api import FailurePolicy
 from fedjob.api.v1alpha1.workflows.regression import RegressionOptions
 from fedjob.tabular.regression.leverage import SiteRows, check_site
 from fedjob.tabular.regression.server.cells import find_small_cell
@@ -271,7 +273,9 @@ def test_a_few_incomplete_rows_are_not_counted():
 def test_pooled_thresholds_admit_the_smallest_sites(family):
     rows, options = patients(family), describe_model(family, **POOLED)
     tables = {"a": rows[:2], "b": rows[5:6], "c": rows[6:8], "d": rows[8:20], "e": rows[20:]}
-    result = run(tables, options, privacy=MASKS)
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: 1 of the 5 sites had no complete row"):
+        run(tables, options, privacy=MASKS)
+    result = run(tables, options, privacy=MASKS, failure_policy=FailurePolicy(default_quorum="Majority"))
     assert_pooled(table_of(result.history), tables, options)
     [warning] = result.warnings
     assert warning.message.startswith("1 of the 5 sites had no complete row")

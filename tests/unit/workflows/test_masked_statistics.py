@@ -49,6 +49,7 @@ def replace_server(monkeypatch, function):
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_every_site_takes_part_and_the_results_are_those_of_the_pooled_rows():
     result = run(TABLE, {**SITES, "e": draw(0)}, rounds=2)
     numbers, text = read_table(result)

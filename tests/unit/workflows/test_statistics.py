@@ -133,6 +133,15 @@ def test_law_no_mean_is_pooled_if_sites_withhold_theirs_because_of_their_values(
     assert coverage.notes([result])[0].startswith("x: of 1 of 3 sites, without a, b: too few values differ")
 
 
+@pytest.mark.parametrize("values", [[], [1.0], [np.nan] * 20], ids=["no rows", "one row", "no values"])
+def test_a_site_without_a_usable_value_fails_the_job_unless_it_sets_a_quorum(values) -> None:
+    workflow = job(rounds=1)
+    data = {**DATA, "c": np.array(values)}
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: .*c: .*set spec.workflow.quorum"):
+        run(workflow, data)
+    assert found(workflow.model_copy(update={"quorum": 2}), data).overall.count == 800
+
+
 @pytest.mark.usefixtures("_majority_quorum")
 def test_law_each_figure_names_the_sites_and_rows_that_it_lacks() -> None:
     workflow = job()
@@ -150,6 +159,7 @@ def test_law_each_figure_names_the_sites_and_rows_that_it_lacks() -> None:
     assert means.figure["data"][0]["y"][-1] == "3 of 4 sites"
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_only_values_of_one_unit_are_pooled() -> None:
     stays = np.arange(1, 20).astype("m8[D]")
     same = found(job(), {"a": stays.astype("m8[s]"), "b": stays.astype("m8[us]"), "c": []})
@@ -197,6 +207,7 @@ def test_law_data_with_other_extremes_gives_the_same_messages() -> None:
         assert one(task).meta == other(task).meta
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_a_site_with_too_few_values_says_nothing_of_them() -> None:
     assert site(job(), [7, 8, np.nan])(FLModel()).meta == {
         "rows": [[0, 0, 0]],

@@ -175,6 +175,7 @@ def test_a_site_raises_its_own_threshold():
     assert site(job(), SITES["b"], min_count=301)(FLModel(meta={})).meta["table"] == {}
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_absent_columns_rows_without_a_group_and_small_sites_are_reported():
     ungrouped = SITES["b"].assign(arm=SITES["b"].arm.mask(SITES["b"].index < 2))
     result = run(job(groupBy=ARMS), {"a": {**SITES["a"], "smoking": []}, "b": ungrouped, "c": SITES["c"][:4]})
@@ -393,6 +394,7 @@ def compare_grades(categories, **sites):
     ).history[0]
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_two_swapped_categories_of_three_are_named():
     record = compare_grades(3, a=graded(28, 222, 50), b=graded(205, 36, 60), c=graded(30, 230, 42), d=graded(4))
     [difference] = record.details.comparison.differences

@@ -12,8 +12,11 @@ from dataclasses import replace
 from functools import reduce
 from typing import Any
 
+from ...api.endings import ALL_SITES_HINT
 from ...api.v1alpha1.workflows.statistics import Feature, Statistics, StatisticsOptions
+from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
+from ...errors import JobFailed
 from ...model.task_kinds import SUMMARIZE, table
 from ...telemetry import coverage
 from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table, to_json
@@ -50,6 +53,7 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
     if s.round == 0:
         shape = {answer.KEY: answer.describe_shape(o)} if o.has_table_one else {}
         s = _ask(peers, w, 0, **shape)
+        _require_values(peers, s, o)
         features = [_pooled(peers.clients, s, feature.name, o) for feature in numeric]
         tables = (_tabulate(peers, s, features, o),) if o.has_table_one else ()
         _publish(peers, features, s, start(None), o, tables)
@@ -81,6 +85,20 @@ def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> Stat
         rows[site], remarks[site], facts[site] = _read_result(result, meta)
     absent = {each.site: to_json(_shorten(each)) for each in peers.missing()}
     return State(number + 1, rows, None, names, remarks, facts, absent)
+
+
+def _require_values(peers: ServerPeers, s: State, o: StatisticsOptions) -> None:
+    """Raise JobFailed if a site that the job needs has too few values for any figure."""
+    if empty := sorted(site for site in peers.needed & s.moments.keys() if not _has_values(s, site, o)):
+        why = "too few values for any figure (spec.workflow.options.minCount)"
+        raise JobFailed("QuorumNotMet", f"{names_text(empty)}: {why}; {ALL_SITES_HINT}")
+
+
+def _has_values(s: State, site: str, o: StatisticsOptions) -> bool:
+    if "rows" in s.read_facts(site).table:
+        return True
+    said = (s.select(feature.name)[site] for feature in o.numeric_features)
+    return any(row[0] or remarks.withheld == summaries.RARE for row, remarks in said)
 
 
 def _shorten(absence: Missing) -> Missing:

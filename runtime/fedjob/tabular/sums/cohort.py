@@ -157,6 +157,13 @@ class Cohort:
         self.left_out[site] = why
         self._peers.refuse(site, why)
 
+    def report_empty_sites(self, message: str) -> None:
+        """Warn of sites without rows, whose names masks hide. Raises JobFailed instead if the job needs every site."""
+        if self._peers.needed.issuperset(self.sites):
+            remedy = "to do without their rows, set spec.failurePolicy.defaultQuorum to Majority"
+            raise JobFailed("QuorumNotMet", f"{message}; {remedy}")
+        self._peers.warn("PartialStatistics", message)
+
     def _handle_changed_rows(self, site: str, checksum: int) -> None:  # noqa: ARG002
         """Fail the job. A workflow that can continue with other rows overrides this."""
         what = f"the rows of {site or 'a site'} have changed"

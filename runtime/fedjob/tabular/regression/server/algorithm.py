@@ -62,7 +62,7 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions, quo
 
     omitted = _report_omitted_sites(peers, cohort, fit)
     if empty := describe_empty_sites(sample, fit):
-        peers.warn("PartialStatistics", f"{empty}; check that every site has the model's columns")
+        cohort.report_empty_sites(f"{empty}; check that every site has the model's columns")
     accepted = [each.message for each in comparison.differences if each.distorts] if comparison else []
     accepted += [each.message for each in mistakes]
     table = tabulate(fit, sample, options, omitted, accepted)

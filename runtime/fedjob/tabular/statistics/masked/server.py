@@ -37,7 +37,7 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
     enrolled = cohort.enrol(Request().encode())
-    _check_sites(peers, cohort, options)
+    _check_sites(cohort, options)
     copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
     pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
     features = release.describe_features(pooled, options, cohort.sites)
@@ -61,15 +61,15 @@ def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: Statist
     return Details(statistics=tuple(features), tables=tuple(tables), comparison=compared)
 
 
-def _check_sites(peers: ServerPeers, cohort: Cohort, options: StatisticsOptions) -> None:
-    """Fail before any statistic is summed if too few sites have rows, and warn if some have none."""
+def _check_sites(cohort: Cohort, options: StatisticsOptions) -> None:
+    """Fail before any statistic is summed if too few sites have rows."""
     found = _add_up(cohort, Request("sites"), 1).item()
     rows = f"rows with a value of {options.group_by.name!r}" if options.group_by else "rows"
     what = f"{found} of {len(cohort.sites)} sites have {rows}"
     if found < FEWEST_MASKED:
         raise JobFailed("TooFewRows", f"{what}, but pooled thresholds need {FEWEST_MASKED}; check the sites' data")
     if found < len(cohort.sites):
-        peers.warn("PartialStatistics", f"only {what}; check the sites' data")
+        cohort.report_empty_sites(f"only {what}; check the sites' data")
 
 
 def _find_unlike_types(features: Sequence[FeatureStatistics]) -> Iterator[Defect]:
