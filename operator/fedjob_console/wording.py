@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
+from fedjob.api.v1alpha1.reasons import BACKS_OFF
 from fedjob.base.text.formatting import bytes_text, metric_text
 from fedjob.cluster.status.job_view import Obstacle, Score, SiteView
 from fedjob.trust.approvals.history import BY_A_PERSON, Record
@@ -114,7 +115,7 @@ def _describe_end(job: Summary) -> Standing:
     activity = job.activity
     if activity.outcome == "Succeeded":
         return Standing("Finished", "good", f"This site has done its part. {_describe_permission(job.state)}")
-    if activity.outcome:
+    if activity.outcome or activity.reason == BACKS_OFF:
         return Standing("Failed", "bad", "The study's program has failed at this site.", activity.message)
     if activity.reason == "ScriptCutOff":
         text = "The study is complete, but its program was stopped here before it had finished."
