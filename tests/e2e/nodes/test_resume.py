@@ -15,9 +15,9 @@ from safetensors.numpy import load_file
 
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
-from harness.kubernetes.cluster.installation import SYSTEM, tracker_secret
+from harness.kubernetes.cluster.installation import tracker_secret
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted
-from harness.kubernetes.helm import ROOT, Helm
+from harness.kubernetes.helm import Helm
 
 A, B, C = HOSPITALS
 # With the argument, site B fails in the third round of the first attempt.
@@ -32,19 +32,6 @@ site = fedjob.get_site_name()
 while (model := fedjob.receive()) is not None:
     if (sys.argv[1:], attempt, site, model.current_round) == (["fail"], 1, "{B}", 2):
         raise SystemExit(3)
-    fedjob.send(fedjob.FLModel(params={{"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site[-1]) - 96)}}))
-"""
-# Site B fails in the third round, unless its process has begun there.
-BLIP = f"""
-import numpy as np
-import fedjob
-
-fedjob.init({{"w": np.zeros(4, np.float32)}})
-site, seen = fedjob.get_site_name(), []
-while (model := fedjob.receive()) is not None:
-    if (site, model.current_round) == ("{B}", 2) and seen:
-        raise SystemExit(3)
-    seen.append(model.current_round)
     fedjob.send(fedjob.FLModel(params={{"w": model.params["w"] * np.float32(0.7) + np.float32(ord(site[-1]) - 96)}}))
 """
 # With the argument, site B trains its own weights instead of the global model.
@@ -166,38 +153,3 @@ def test_a_defect_fails_a_job_until_it_is_corrected_or_accepted(cluster, hub, tm
     fedjob("report", name, "-o", "report.html")
     assert ("Accepted as intended: ModelNotLoaded" in (tmp_path / "report.html").read_text()) == (step == "accept")
     fedjob("cancel", name, "--yes")
-
-
-@pytest.fixture
-def impatient_hub(hub: Helm) -> Iterator[None]:
-    """Let a job that waits give up its pods after five seconds."""
-    upgrade = ("upgrade", "fedjob", str(ROOT / "charts" / "fedjob"), "--namespace", SYSTEM, "--reset-then-reuse-values")
-    hub.run(*upgrade, "--wait", "--set", "server.idleSeconds=5")
-    yield
-    hub.run(*upgrade, "--wait", "--set", "server.idleSeconds=600")
-
-
-@pytest.mark.nightly
-@pytest.mark.usefixtures("impatient_hub")
-def test_a_job_waits_without_pods_for_a_failed_script_and_ends_with_the_bytes_of_a_local_run(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    fedjob = partial(run_command, cluster, tmp_path)
-    spec = {"workflow": {"rounds": 5}, "sites": [{"name": site} for site in HOSPITALS]}
-    document = {"apiVersion": names.API_VERSION, "kind": "FederatedJob", "metadata": {"name": "blip"}, "spec": spec}
-    (tmp_path / "job.yaml").write_text(json.dumps(document))
-    (tmp_path / "train.py").write_text(BLIP)
-    fedjob("submit", "job.yaml", "--set", "failurePolicy.siteRestarts=0")
-    job = Submitted(cluster, "blip")
-
-    job.wait("to wait for the site", lambda: job.condition("Progressing")[1] == "SiteUnavailable")
-    assert f"for {B} (RestartBudgetExhausted: exit code 3" in job.condition("Progressing")[2]
-    job.wait("to give up its pods", lambda: not job.pods(names.CLIENT))
-    assert "`fedjob resume JOB`" in " ".join(fedjob("status", "blip").split())
-    fedjob("resume", "blip")
-
-    assert "5 of 5 rounds; every site contributed to every round" in fedjob("status", "blip", "--wait")
-    fedjob("download", "blip", "-o", "cluster.safetensors")
-    fedjob("run", "job.yaml")
-    assert (tmp_path / "cluster.safetensors").read_bytes() == (tmp_path / "runs/blip-01/model.safetensors").read_bytes()
-    job.delete()

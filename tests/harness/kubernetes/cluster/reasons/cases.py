@@ -63,7 +63,7 @@ NOT_HERE: Final = {
         "SiteJob", "Running", "Stopping"
     ): "it lasts until a pod is gone: tests/unit/operator/sitejob/test_stopping.py",
     Told("SiteJob", "Running", "KmsUnavailable"): _KMS,
-    Told("FederatedJob", "Progressing", "SiteUnavailable"): "it needs a second round: tests/e2e/nodes/test_resume.py",
+    Told("FederatedJob", "Progressing", "SiteUnavailable"): "see tests/e2e/control_plane/operator/cli/test_outage.py",
     Told("SiteJob", "Finished", "RestartBudgetExhausted"): "only sites of earlier releases report it",
     Told("FederatedJob", "Accepted", "NoGateway"): _FAR,
     Told("FederatedJob", "Accepted", "SiteUninstalled"): _FAR,
