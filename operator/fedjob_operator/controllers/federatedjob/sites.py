@@ -367,7 +367,8 @@ def quorum(needed: int, sites: Sequence[SiteView]) -> State:
     missing = [site for site in sites if not site.connected]
     text = f"{len(connected)} of {len(sites)} sites connected, {needed} needed"
     if missing:
-        text += f"; missing: {named(explain_absence(site) for site in missing)}"
+        causes = [site for site in missing if site.state != "Accepted"] or missing  # the hub holds the others back
+        text += f"; missing: {named(explain_absence(site) for site in causes)}"
     if len(connected) >= needed and not any(site.required for site in missing):
         return State(TRUE, "Reached", text)
     return State(FALSE, "WaitingForSites", text)

@@ -391,7 +391,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "SiteAbsent": Reason(
                 "A site is not running, has never connected, or misses rounds.",
                 "Follow the message.",
-                promise="The site then takes part from the next round on.",
+                promise="The site then takes part again by itself.",
             ),
             "SiteFailed": Reason(
                 "A site's script has used up its quick restarts, or a rule of spec.failurePolicy has ended it.",
