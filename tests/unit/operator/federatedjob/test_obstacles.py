@@ -60,7 +60,7 @@ def test_a_site_not_needed_for_the_quorum_is_an_event_but_not_the_state(world: A
     without_image(world, "a")
     world.settle()
     assert state(world, key) == "Starting"
-    other = begun(world, sites=[{"name": "a", "required": True}, {"name": "b"}])
+    other = begun(world, name="other", sites=[{"name": "a", "required": True}, {"name": "b"}])
     without_image(world, "a")
     world.settle()
     assert state(world, other) == "ImagePull", "a required site is needed whatever the quorum"
