@@ -8,6 +8,7 @@ import glob
 import inspect
 import json
 import tempfile
+from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -26,7 +27,7 @@ from ..errors import ClusterError, TargetExists
 from ..events import notify, transferring
 from ..jobs import Raw, verdict
 from ..status.views import line
-from ..volumes.download import fetch, part_of
+from ..volumes.download import Read, fetch, part_of
 from ..volumes.pod_files import NoSuchFile, Volume
 from . import hold_checkpoint
 from .models import (
@@ -46,9 +47,10 @@ _MANIFESTS = ("checkpoint.json", "checkpoint.json", "durable.json")
 
 @dataclass(frozen=True)
 class _Held:
-    """A checkpoint's model on the volume."""
+    """A checkpoint's model on the volume. link: its second name, which a later round does not replace."""
 
     file: str
+    link: str
     digest: str
     rounds: int
 
@@ -96,7 +98,7 @@ async def save(volume: Volume, output: Path | None, *, force: bool = False) -> t
 
 async def _newest(volume: Volume, beside: Path) -> tuple[int, TensorFile]:
     """Download the master weights of the newest whole checkpoint; return the number of its rounds, and the file."""
-    damage = ""
+    damage, newest_rounds = "", 0
     for manifest in _MANIFESTS:
         if (held := await _hold(volume, manifest)) is None:
             continue
@@ -104,14 +106,27 @@ async def _newest(volume: Volume, beside: Path) -> tuple[int, TensorFile]:
         for earlier in set(beside.parent.glob(f".{glob.escape(beside.name)}.round-*.part")) - {part}:
             earlier.unlink()  # of a checkpoint that is gone
         try:
-            found = await _verified(volume, f"{_FOLDER}/{held.file}", held.digest, part)
+            found = await _verified(partial(_read_held, volume, held), "checkpoint", held.digest, part)
         except (NoSuchFile, StateError) as e:
             damage = f"the checkpoint of round {held.rounds} is damaged or was replaced ({e})"
+            newest_rounds = held.rounds
             continue
-        if manifest != _MANIFESTS[0]:
+        if manifest != _MANIFESTS[0] and (not damage or held.rounds < newest_rounds):
             notify(f"{damage or 'the newest checkpoint is unreadable'}; taking the last one synced to disk")
         return held.rounds, found
     raise ClusterError(f"{volume.job['metadata']['name']}: {damage}" if damage else _why_none(volume.job))
+
+
+async def _read_held(volume: Volume, held: _Held, offset: int) -> AsyncGenerator[bytes]:
+    """Read a model by its link, or else by its own name: a server that waits for disk space removes all links."""
+    try:
+        async with contextlib.aclosing(volume.read(f"../{_FOLDER}/{held.link}", offset)) as stream:
+            async for data in stream:
+                yield data
+    except NoSuchFile:
+        async with contextlib.aclosing(volume.read(f"../{_FOLDER}/{held.file}", offset)) as stream:
+            async for data in stream:
+                yield data
 
 
 def _why_none(job: Raw) -> str:
@@ -134,7 +149,7 @@ async def _hold(volume: Volume, *manifest: str) -> _Held | None:
         return None
     rounds = int(Path(model["file"]).stem.rpartition("-")[2])  # the file is named for the round that made it
     rounds = min(rounds, read_rounds(volume.job["spec"]["workflow"]))  # or for the final evaluation
-    return _Held(model["held"], model["digest"], rounds) if rounds else None
+    return _Held(model["file"], model["held"], model["digest"], rounds) if rounds else None
 
 
 async def _records(volume: Volume) -> tuple[str, Description]:
@@ -156,16 +171,17 @@ async def _initial(volume: Volume, digest: str, beside: Path) -> TensorFile:
     made = volume.job["spec"]["model"]["initial"].get("object")
     file = (MADE_INITIAL_FILE if made else INITIAL_FILE).removeprefix(f"{STATE_FOLDER}/")
     try:
-        return await _verified(volume, file, digest or None, part_of(beside, f"initial-{digest}"))
+        read = partial(volume.read, f"../{file}")
+        return await _verified(read, "initial model", digest or None, part_of(beside, f"initial-{digest}"))
     except StateError as e:
         raise ClusterError(f"the initial model on the server's volume has the tensors that no site trains: {e}") from e
 
 
-async def _verified(volume: Volume, file: str, digest: str | None, part: Path) -> TensorFile:
+async def _verified(read: Read, what: str, digest: str | None, part: Path) -> TensorFile:
     """Download the rest of a tensor file. Raises NoSuchFile, or StateError if it is damaged; `part` is then gone."""
     try:
-        with transferring("checkpoint" if file.startswith(_FOLDER) else "initial model") as tell:
-            await fetch(partial(volume.read, f"../{file}"), part, tell)
+        with transferring(what) as tell:
+            await fetch(read, part, tell)
         return await asyncio.to_thread(open_tensor_file, part, digest)
     except NoSuchFile:
         part.unlink()

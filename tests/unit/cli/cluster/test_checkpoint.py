@@ -107,6 +107,20 @@ def test_after_a_power_cut_the_last_synced_checkpoint_is_taken(tmp_path, capsys,
     assert "taking the last one synced" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("synced", [True, False])
+@pytest.mark.usefixtures("printed_events")
+def test_a_full_volume_gives_its_newest_checkpoint_without_a_word_of_damage(tmp_path, capsys, synced):
+    class Full(Volume):
+        async def output(self, command):
+            printed = await super().output(command)
+            disk_space.drop_downloads(self.folder / "state")  # as a server does each second while it waits for space
+            return printed
+
+    rounds, file = saved(Full(tmp_path).complete(4).complete(5, synced=synced))
+    assert (rounds, set(load_file(file)["w"])) == (5, {5})
+    assert "damaged" not in capsys.readouterr().err
+
+
 def test_a_damaged_model_is_not_saved(tmp_path):
     volume = Volume(tmp_path).complete(4)
     (tmp_path / "state/checkpoint/model-000004.safetensors").write_bytes(b"short")
