@@ -1793,9 +1793,9 @@ spec:
                 minimum: 1
                 maximum: 2147483647
               ttlSecondsAfterFinished:
-                description: 'Seconds after which a complete or failed job is deleted, with its server''s volume. That deletes the model, or the
-                  checkpoint from which a failed job could continue, even if it is the only copy. A GitOps tool creates the deleted job again,
-                  which then trains again. Default: never.'
+                description: 'Seconds after which a complete or failed job is deleted. The hub keeps its results, or the last checkpoint of a
+                  failed job, for the time that its chart sets, by default 30 days. A GitOps tool creates the deleted job again, which then trains
+                  again. Default: never.'
                 type: integer
                 format: int64
                 minimum: 0

@@ -30,6 +30,15 @@ spec:
       request.resource.resource == "persistentvolumeclaims"
       && variables.written.metadata.?labels[?"fedjob.dev/role"].orValue("") in ["state", "records"]
       && variables.written.metadata.name.endsWith("-" + variables.written.metadata.labels["fedjob.dev/role"])
+  - name: serverClaim
+    expression: >-
+      request.resource.resource == "persistentvolumeclaims"
+      && variables.written.metadata.?labels[?"fedjob.dev/role"].orValue("") == "server"
+      && (oldObject == null || oldObject.metadata.?labels[?"fedjob.dev/role"].orValue("") == "server")
+  - name: cleanup
+    expression: >-
+      request.resource.resource == "jobs" && variables.written.metadata.?ownerReferences.orValue([]).exists(o,
+      o.kind == "PersistentVolumeClaim" && variables.written.metadata.name == o.name + "-clean")
   - name: history
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name.startsWith("fj-history.")
   - name: ledger
@@ -48,17 +57,21 @@ spec:
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
       || variables.audit || variables.auditArchive || variables.ledger || variables.history || variables.studies
-      || variables.siteClaim
+      || variables.siteClaim || variables.serverClaim || variables.cleanup
   - message: the claims of a site's job have no owner, and one that is to be kept stays so
     expression: >-
       !variables.siteClaim || request.operation == "DELETE"
       || (object.metadata.?ownerReferences.orValue([]).size() == 0
       && (oldObject == null || !("fedjob.dev/keep" in oldObject.metadata.labels) || "fedjob.dev/keep" in object.metadata.labels))
-  - message: the only claims that the operator may delete are those with a script's state, and those without a volume
+  - message: the only claims that the operator may delete are those with a script's state, those without a volume, and those of servers
     expression: >-
-      request.operation != "DELETE" || request.resource.resource != "persistentvolumeclaims"
+      request.operation != "DELETE" || request.resource.resource != "persistentvolumeclaims" || variables.serverClaim
       || (variables.siteClaim && (dyn(oldObject).spec.?volumeName.orValue("") == ""
       || (oldObject.metadata.name.endsWith("-state") && !("fedjob.dev/keep" in oldObject.metadata.labels))))
+  - message: the operator may not relabel a PersistentVolumeClaim as that of a server
+    expression: >-
+      request.resource.resource != "persistentvolumeclaims" || variables.serverClaim
+      || variables.written.metadata.?labels[?"fedjob.dev/role"].orValue("") != "server"
   - message: the operator may only add records to a site's history, which have no owner
     expression: '!variables.history || (oldObject == null && object.metadata.?ownerReferences.orValue([]).size() == 0)'
   - message: the only ConfigMaps that the operator may delete are those of an audit log

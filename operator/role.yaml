@@ -14,7 +14,7 @@ rules:
 - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services, configmaps, persistentvolumeclaims], verbs: [list, create, patch]}
 - {apiGroups: [""], resources: [configmaps], verbs: [delete]}  # of an audit log, once they are archived
-- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}  # with the state of past jobs at a site
+- {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [update, delete]}  # of past jobs
 - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch]}
 - {apiGroups: [""], resources: [events], verbs: [list, create]}
 - {apiGroups: [""], resources: [limitranges], verbs: [list]}  # for default requests, and to name the one that refuses a pod

@@ -296,6 +296,10 @@ storeReports: true
 # Up to 512 jobs that report WaitingForDecisions do not count.
 jobsAtOnce: null
 
+# Days for which the hub keeps the results or the last checkpoint of a deleted job, without the sites' updates. Their
+# volume counts against the namespace's storage quota meanwhile. A change applies to later deletions. 0: keep nothing.
+keepResultsDays: 30
+
 # Number of resources that the operator reconciles concurrently.
 workers: 8
 

@@ -20,6 +20,7 @@ from .controllers.federatedjob import decide as federatedjob
 from .controllers.federatedsite.status import Hub, placed, remote_site_status, site_status
 from .engine.controller import Controller, Controllers
 from .engine.job_announcements import JobAnnouncements
+from .engine.kept_results import KeptResults
 from .engine.orphans import Orphans
 from .hub_api.catalogs import Catalogs
 from .hub_api.enrolment import EnrolmentApi
@@ -77,6 +78,7 @@ def program(replica: Replica, ports: Ports) -> Program:
         await rotation.find()  # the CA that this replica read before may be outdated
         sites.begin()
 
+    kept_results = KeptResults(replica.cluster, store, settings, metrics, replica.queue.add)
     submitters = Submitters(replica.cluster, settings.submitter_policy)
     earlier_claims = EarlierClaims(replica.cluster, store)
 
@@ -99,6 +101,7 @@ def program(replica: Replica, ports: Ports) -> Program:
             lambda: orphans.follow(sites.sent_namespaces, sites.wake_all),
             catalogs.follow,
             JobAnnouncements(replica.cluster, store, settings, metrics).follow,
+            kept_results.follow,
         ),
         statuses=Statuses(registry, sites, replica.records.ledgers).changed,
         series=partial(site_series, store, sites),

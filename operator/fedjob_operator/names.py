@@ -72,6 +72,7 @@ METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scrape
 ACTIVITY_CONDITION: Final = f"{GROUP}/Activity"  # of a running pod: its message says what the pod waits for or does
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
 COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
+CLEANUP: Final = "cleanup"  # role of the pod that removes the sites' updates from the volume of a deleted job
 CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
 SETTINGS_ANNOTATION: Final = f"{GROUP}/settings"  # of a Job: digest of the editable settings that its process has read
@@ -167,6 +168,11 @@ def secret(kind: str, name: str, uid: str) -> str:
 def server_job(job: str, uid: str, run: int) -> str:
     """Return the name of the Job for a run of the server."""
     return f"{base(job, uid)}-s{run}"
+
+
+def cleanup_job(claim: str) -> str:
+    """Return the name of the Job that cleans the volume of a deleted job."""
+    return f"{claim}-clean"
 
 
 def site_job(job: str, uid: str, site: str) -> str:

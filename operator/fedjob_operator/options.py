@@ -34,6 +34,7 @@ from .settings import (
     job_pods,
 )
 
+_MOST_DAYS = 3650
 _PROXY = re.compile(r"http://([^@/?#\s]+@)?[^:@/?#\s]+:[0-9]{1,5}/?")
 
 
@@ -91,6 +92,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--storage-class", default="", help="StorageClass of the servers' volumes; default: the cluster's default")
     _add_ports(add)
     add("--submitter-policy", default="", help="admission policy that verifies spec.submitter; default: none does")
+    add("--keep-results-days", type=_days, default="30", help="how long a deleted job's results stay; default: 30")
     add("--jobs-at-once", type=int, default=0, help="concurrent jobs per namespace; others queue; default: no limit")
     add(
         "--server-idle-seconds",
@@ -107,6 +109,13 @@ def _parser() -> argparse.ArgumentParser:
     _add_kms(add)
     add("--kubeconfig", default=os.environ.get("KUBECONFIG", ""), help="kubeconfig file, outside a pod")
     return parser
+
+
+def _days(text: str) -> timedelta:
+    days = float(text)
+    if not 0 <= days <= _MOST_DAYS:
+        raise argparse.ArgumentTypeError(f"{text} is invalid, expected 0 to {_MOST_DAYS} days")
+    return timedelta(days=days)
 
 
 def _add_ports(add: Callable[..., object]) -> None:
@@ -232,6 +241,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         storage_class=given.storage_class,
         bounds=given.server_bounds,
         tracking=given.tracking,
+        keep_results=given.keep_results_days,
         jobs_at_once=max(given.jobs_at_once, 0),
         server_idle_seconds=max(given.server_idle_seconds, 0.0),
         submitter_policy=given.submitter_policy,

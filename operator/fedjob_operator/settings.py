@@ -137,6 +137,7 @@ class Settings:
     dns: name servers that jobs' pods may query, as peers of a NetworkPolicy. dns_ports: the ports of their pods.
     tcp_buffer_mib: largest send and receive buffer of a connection in jobs' pods, 0 for those of the node.
     jobs_at_once: maximum number of jobs that run at a time per namespace, 0 for no maximum.
+    keep_results: how long the claim of a deleted job stays.
     stores_reports: whether the records of each job are kept as a JobReport.
     server_requests, server_limits: defaults for servers, as pairs of resource and amount.
     storage_class: default for servers' volumes, "" for the cluster's default.
@@ -179,6 +180,7 @@ class Settings:
     jobs_at_once: int = 0
     scrape_annotations: bool = True
     stores_reports: bool = True
+    keep_results: timedelta = timedelta(days=30)
     server_requests: tuple[tuple[str, str], ...] = SERVER_REQUESTS
     server_limits: tuple[tuple[str, str], ...] = SERVER_LIMITS
     storage_class: str = ""

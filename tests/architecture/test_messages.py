@@ -41,6 +41,7 @@ SEARCHES = {
     RUNTIME + "cluster/downloads/checkpoint.py": PATH,
     RUNTIME + "cluster/client.py": FOREIGN,
     RUNTIME + "cluster/downloads/models.py": PATH,
+    RUNTIME + "cluster/kept/deleted_job.py": PATH,
     RUNTIME
     + "cluster/control/resume.py": f"{FOREIGN}; and a failure's message lists the reason ModelLost, which is stable",
     RUNTIME + "cluster/access/rights.py": FOREIGN,

@@ -44,6 +44,7 @@ spec:
             {{- if and .Values.rbac.create .Values.rbac.admission }}
             - {{ printf "--submitter-policy=%s" (include "fedjob.submitterPolicy" .) | quote }}
             {{- end }}
+            - {{ printf "--keep-results-days=%d" (int64 .Values.keepResultsDays) | quote }}
             {{- with .Values.jobsAtOnce }}
             - {{ printf "--jobs-at-once=%d" (int64 .) | quote }}
             {{- end }}

@@ -22,7 +22,7 @@ from datetime import datetime
 from typing import TypeVar
 
 from fedjob.api.limits import UNDECIDED_JOBS
-from fedjob.api.v1alpha1.adoption import awaited_claim, job_uid
+from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.telemetry.site_record import SiteRecord
 
 from .. import names
@@ -37,6 +37,7 @@ from ..resources.observed import (
     EarlierVolume,
     Entry,
     Observed,
+    ObservedClaim,
     ObservedSite,
     Pod,
     Raw,
@@ -218,6 +219,12 @@ class Store:
                 self.keep(kind, [space], set(), sys.maxsize)
             self._policies[space] = ""
 
+    def forget_claim(self, namespace: str, name: str) -> tuple[Key, ...]:
+        """Drop a claim that the API server no longer has. Return the keys to reconcile."""
+        kind = names.VOLUME_CLAIM.name
+        metadata = {"namespace": namespace, "name": name, "uid": self.uid(kind, namespace, name)}
+        return self.gone(kind, {"metadata": metadata})
+
     def late(self, kind: str, raws: Iterable[Raw]) -> list[Raw]:
         """Return the listed objects that are newer than the cached ones and have not been deleted since."""
         here = [raw for raw in raws if raw["metadata"]["uid"] not in self.recently_deleted]
@@ -329,10 +336,6 @@ class Store:
     def _find_earlier_volumes(self, key: Key, job: Raw) -> tuple[EarlierVolume, ...]:
         """Return the claims that earlier jobs of this name have left."""
         claims = self._restores.list_unowned_claims((key.namespace, key.name))
-        # A job still owns the claim that it had adopted if its status has been replaced since.
-        awaited = self._objects.get((names.VOLUME_CLAIM.name, key.namespace, awaited_claim(job)))
-        if awaited is not None and isinstance(awaited.record, Claim) and awaited.owner == job["metadata"]["uid"]:
-            claims += [awaited.record] if awaited.record.is_adoptable else []
         return tuple(self._describe_earlier_volume(key, claim) for claim in claims if claim.job_uid != job_uid(job))
 
     def _describe_earlier_volume(self, key: Key, claim: Claim) -> EarlierVolume:
@@ -347,7 +350,40 @@ class Store:
             jobs=self._records(BatchJob, [*server, *aggregators]),
             site_jobs=own,
             last_run=max([0, *(job.run for job in self._jobs(server)), *(pod.run for pod in self._pods(server))]),
+            is_being_cleaned=self._is_live(self._find_places(uid, names.CLEANUP, key.namespace)),
         )
+
+    def list_server_claims(self) -> list[tuple[str, str]]:
+        """Return namespace and name of the servers' claims, except in namespaces without access."""
+        places = (place for place in self._of_kind[names.VOLUME_CLAIM.name] if place[1] not in self.forbidden)
+        return [place[1:] for place in places if (file := self._objects[place].file) and file[1] == names.SERVER]
+
+    def server_claim(self, namespace: str, name: str) -> ObservedClaim | None:
+        """Return the snapshot of a server's claim, None if there is no such claim."""
+        seen = self._objects.get((names.VOLUME_CLAIM.name, namespace, name))
+        if seen is None or not isinstance(claim := seen.record, Claim) or not claim.is_of_a_server:
+            return None
+        uid, awaited = self._restores.find_job((namespace, claim.job))
+        owners = {claim.job_uid, self.uid(names.FEDERATED_JOB.name, namespace, claim.job)} - {""}
+        is_in_use = uid == claim.job_uid
+        server = [] if is_in_use else self._find_places(claim.job_uid, names.SERVER, namespace)
+        cleanup, cleanup_pods = self.batch_job(namespace, names.cleanup_job(name))
+        return ObservedClaim(
+            namespace=namespace,
+            claim=claim,
+            is_in_use=is_in_use,
+            is_awaited=awaited == name,
+            is_owned_by_its_job=claim.owner in owners,
+            server_jobs=self._records(BatchJob, server),
+            has_live_server=self._is_live(server),
+            cleanup=cleanup,
+            cleanup_pods=cleanup_pods,
+        )
+
+    def _is_live(self, places: Collection[Place]) -> bool:
+        """Return whether any of these objects is a pod that may be alive, or a Job that may get one."""
+        has_pod = any(pod.live for pod in self._records(Pod, places))
+        return has_pod or any(not job.finished for job in self._jobs(places))
 
     def select_restorable(self, uids: set[str], site: str) -> set[str]:
         """Return those jobs of a site that the hub does not assign now, but may assign again after a restore."""

@@ -175,7 +175,10 @@ class ApiServer:
         """See `Cluster.delete`."""
         kind = KINDS[target.kind]
         same = {"uid": target.uid, **({"resourceVersion": target.version} if target.version else {})}
-        options = {"propagationPolicy": "Background", "preconditions": same}
+        options = {
+            "propagationPolicy": "Foreground" if target.dependents_first else "Background",
+            "preconditions": same,
+        }
         self._may_write()
         try:
             await self._call("DELETE", kind, kind.path(target.namespace, target.name), (), options)

@@ -1,4 +1,4 @@
-"""The cache's index of what a restore leaves: claims without an owner, and the jobs that adopt or await them."""
+"""The cache's index of what a restore or a deletion leaves: claims without an owner, and the jobs that adopt or await them."""
 
 from __future__ import annotations
 
@@ -70,6 +70,11 @@ class RestoreIndex:
         """Return the claims that jobs of this name have left."""
         return list(self._unowned.get(job, {}).values())
 
+    def find_job(self, name: Name) -> tuple[str, str]:
+        """Return the UID under which a job runs, and the claim that it awaits; two "" if it does not exist."""
+        job = self._jobs.get(name)
+        return (job.uid, job.awaited) if job else ("", "")
+
     def find_holder(self, uid: str) -> Name | None:
         """Return the job that runs under a UID. Two may have adopted it at the same moment; one of them keeps it."""
         return min(self._by_uid.get(uid, ()), key=lambda name: self._jobs[name].rank, default=None)
@@ -80,10 +85,11 @@ class RestoreIndex:
         return holder if holder is not None and self._jobs[holder].is_adopted else None
 
     def select_adoptable(self, uids: set[str]) -> set[str]:
-        """Return those of the UIDs that no job has, but that one may yet adopt: their claim exists, or is awaited."""
+        """Return the UIDs that no job has, but that one may yet adopt: their claim was restored, or is awaited."""
         left = set()
         for name, claims in self._unowned.items():
             ignored = self._jobs[name].ignored if name in self._jobs else frozenset()
-            left |= {claim.job_uid for claim in claims.values() if claim.name not in ignored}
+            restored = (claim for claim in claims.values() if not claim.is_original)
+            left |= {claim.job_uid for claim in restored if claim.name not in ignored}
         awaited = {self._jobs[name].awaited.rpartition("-")[2] for name in self._awaiting}  # see `names.base`
         return {uid for uid in uids - self._by_uid.keys() if uid in left or names.digest(uid) in awaited}

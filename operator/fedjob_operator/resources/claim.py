@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
+from fedjob.api.v1alpha1 import retention
 from fedjob.api.v1alpha1.adoption import RECORD_ANNOTATION, RESTORING_ANNOTATION
 
 from .. import names
@@ -21,6 +23,8 @@ class Claim:
     leaving: it is deleted as soon as no pod refers to it. lost: its PersistentVolume no longer exists.
     job, job_uid: from its labels. owner: UID of its first owner, "" without one. created: a timestamp.
     record: see `volume_record`. restoring: its files have not all arrived. image: of the pods that read it.
+    template: of the server's pod, as JSON. recorded_uid, is_original: see `retention.is_original`.
+    was_kept: it has annotations of a deleted job's claim, which are deleted_at, expiry and is_cleaned.
     """
 
     name: str
@@ -36,6 +40,13 @@ class Claim:
     record: str = ""
     restoring: bool = False
     image: str = ""
+    template: str = ""
+    recorded_uid: str = ""
+    is_original: bool = False
+    was_kept: bool = False
+    deleted_at: datetime | None = None
+    expiry: datetime | None = None
+    is_cleaned: bool = False
 
     @property
     def mountable(self) -> bool:
@@ -44,9 +55,14 @@ class Claim:
 
     @property
     def is_adoptable(self) -> bool:
-        """Whether it stays, and has the name and labels of a job's claim. Its UID would go into certificates."""
+        """Whether it stays, and is a job's claim."""
+        return self.is_of_a_server and not self.leaving
+
+    @property
+    def is_of_a_server(self) -> bool:
+        """Whether it has the name and labels of a job's claim. Its UID would go into certificates."""
         has_job_uid = _UID.fullmatch(self.job_uid) is not None and self.job_uid != names.HUB_UID
-        return has_job_uid and self.name == names.base(self.job, self.job_uid) and not self.leaving
+        return has_job_uid and self.name == names.base(self.job, self.job_uid)
 
 
 def read_claim(raw: Mapping[str, Any]) -> Claim:
@@ -67,4 +83,11 @@ def read_claim(raw: Mapping[str, Any]) -> Claim:
         record=annotations.get(RECORD_ANNOTATION, ""),
         restoring=RESTORING_ANNOTATION in annotations,
         image=annotations.get(names.IMAGE_ANNOTATION, ""),
+        template=annotations.get(names.TEMPLATE_ANNOTATION, ""),
+        recorded_uid=annotations.get(retention.CLAIM_UID_ANNOTATION, ""),
+        is_original=retention.is_original(metadata),
+        was_kept=not retention.OF_A_DELETED_JOB.isdisjoint(annotations),
+        deleted_at=retention.read_time(metadata, retention.DELETED_ANNOTATION),
+        expiry=retention.read_time(metadata, retention.EXPIRY_ANNOTATION),
+        is_cleaned=retention.CLEANED_ANNOTATION in annotations,
     )

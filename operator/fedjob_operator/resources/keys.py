@@ -37,7 +37,7 @@ def keys(kind: str, raw: Raw) -> tuple[Key, ...]:
     job, role = label(raw, names.JOB_LABEL), label(raw, names.ROLE_LABEL)
     if not job:
         return ()
-    if role in (names.SERVER, names.AGGREGATOR, names.COPY):
+    if role in (names.SERVER, names.AGGREGATOR, names.COPY, names.CLEANUP):
         return (Key(HUB, namespace, job),)
     site_job = names.site_job(job, label(raw, names.UID_LABEL), label(raw, names.SITE_LABEL))
     return (Key(SITE, namespace, site_job),)

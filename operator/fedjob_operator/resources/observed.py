@@ -381,7 +381,7 @@ class EarlierVolume:
     """The claim that an earlier job of the same name has left, and what else is left of that job.
 
     is_taken: its UID belongs to a job of another namespace or name. jobs: of its server and aggregators.
-    last_run: the highest run among these Jobs and their pods.
+    last_run: the highest run among these Jobs and their pods. is_being_cleaned: see `retention`.
     """
 
     claim: Claim
@@ -389,6 +389,26 @@ class EarlierVolume:
     jobs: tuple[BatchJob, ...] = ()
     site_jobs: tuple[SiteJob, ...] = ()
     last_run: int = 0
+    is_being_cleaned: bool = False
+
+
+@dataclass(frozen=True)
+class ObservedClaim:
+    """The claim of a job's server, whether or not that job exists.
+
+    is_in_use: a job runs on it. is_awaited: a job is to adopt it. is_owned_by_its_job: as by an earlier release.
+    cleanup: the Job that removes the sites' updates from it.
+    """
+
+    namespace: str
+    claim: Claim
+    is_in_use: bool = False
+    is_awaited: bool = False
+    is_owned_by_its_job: bool = False
+    server_jobs: tuple[BatchJob, ...] = ()
+    has_live_server: bool = False
+    cleanup: BatchJob | None = None
+    cleanup_pods: tuple[Pod, ...] = ()
 
 
 @dataclass(frozen=True)

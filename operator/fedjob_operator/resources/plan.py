@@ -54,13 +54,17 @@ class Create:
 
 @dataclass(frozen=True)
 class Delete:
-    """Delete an object if it still has this UID, and this resourceVersion if one is given."""
+    """Delete an object if it still has this UID, and this resourceVersion if one is given.
+
+    dependents_first: delete what it owns before it. A claim stays until its pods are gone.
+    """
 
     kind: str
     namespace: str
     name: str
     uid: str
     version: str = ""
+    dependents_first: bool = False
 
 
 @dataclass(frozen=True)

@@ -49,7 +49,7 @@ EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or o
 _HELP_ORDER = (
     "new", "validate", "run", "report", "data", "track", "export", "image", "manifest", "sign", "policy", "audit",
     "bridge", "schema", "digest", "submit", "status", "logs", "get", "download", "suspend", "resume", "cancel",
-    "approvals", "approve", "deny", "console",
+    "results", "approvals", "approve", "deny", "console",
 )  # fmt: skip
 
 

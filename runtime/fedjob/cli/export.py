@@ -129,9 +129,10 @@ def _downloaded(
 ) -> Path:
     async def work(cluster: Connection) -> Path:
         from ..cluster.downloads.results import download_for_export
-        from ..cluster.jobs import find
+        from ..cluster.kept.deleted_job import open_job
 
-        return await download_for_export(cluster, await find(cluster, name), image, best=best)
+        async with open_job(cluster, name, image) as job:
+            return await download_for_export(cluster, job, image, best=best)
 
     before = "" if namespace or context or kubeconfig else f"{name}: no such run folder; as a job on a cluster: "
     try:

@@ -23,6 +23,7 @@ from .errors import (
 from .events import JobStatus, Notice, SiteStatus, Transfer
 from .hub import Cluster, connect
 from .job import Job, Series
+from .kept.records import KeptResult
 
 __all__ = [
     "AccessDenied",
@@ -35,6 +36,7 @@ __all__ = [
     "JobRejected",
     "JobStateError",
     "JobStatus",
+    "KeptResult",
     "Notice",
     "Series",
     "SiteRule",

@@ -19,6 +19,7 @@ from .catalogs.records import Catalog
 from .errors import JobNotFound
 from .events import JobStatus, Notice, Transfer, listening
 from .job import Job, Series
+from .kept.records import KeptResult, read_result
 
 if TYPE_CHECKING:
     from ..jobfile import Override
@@ -166,6 +167,36 @@ class Cluster:
         what = f"list jobs (federatedjobs.fedjob.dev) in namespace {self.namespace}"
         found = self._session.run(lambda cluster: listed(cluster, FEDERATED_JOB, self.namespace, what))
         return [Job(self._session, each) for each in found["items"]]
+
+    def list_results(self) -> list[KeptResult]:
+        """Return the results that the hub keeps of deleted jobs, sorted by name and then the newest first."""
+        from .kept.claims import list_results
+
+        return self._session.run(lambda cluster: list_results(cluster, self.namespace), needs.list_results())
+
+    def get_deleted_job(self, name: str, *, claim: str = "") -> Job:
+        """Return a deleted job whose results the hub keeps, to download them. Raises JobNotFound.
+
+        name: of the job. claim: that of a `KeptResult`, if several jobs had this name. Default: the newest.
+        """
+        from .kept.claims import find_claims
+
+        claims = self._session.run(lambda cluster: find_claims(cluster, name, claim), needs.job_files(name))
+        result = read_result(claims[0])
+        return Job(self._session, {"metadata": {"name": name, "namespace": result.namespace, "uid": result.job_uid}})
+
+    def delete_results(self, name: str, *, claim: str = "") -> None:
+        """Delete the kept results of a deleted job for good, without asking. Raises JobNotFound.
+
+        name: of the job. claim: that of a `KeptResult`. Default: the results of all deleted jobs of this name.
+        """
+        from .kept.claims import delete_claim, find_claims
+
+        async def work(cluster: Connection) -> None:
+            for each in await find_claims(cluster, name, claim):
+                await delete_claim(cluster, each)
+
+        self._session.run(work, needs.delete_results(name))
 
     def list_catalogs(self) -> dict[str, Catalog]:
         """Return the sites that the namespace may use, by name, each with what it has published."""

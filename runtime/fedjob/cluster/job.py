@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeVar
 
+from ..api.v1alpha1.adoption import job_uid
 from ..base.text.sanitize import one_line
 from ..errors import JobFailed
 from .access import needs
@@ -32,7 +33,8 @@ _Result = TypeVar("_Result")
 class Job:
     """A job on a cluster, which continues when your program ends.
 
-    Its methods raise JobNotFound once it is deleted, even if a new job has the same name.
+    Once it is deleted, its methods raise JobNotFound, even if a new job has the same name. Only the downloads still
+    work, for as long as the hub keeps its results.
     """
 
     def __init__(self, _session: Session, _resource: Raw) -> None:
@@ -117,7 +119,7 @@ class Job:
         return self
 
     def cancel(self) -> None:
-        """Delete the job with its pods, checkpoint and results, without asking."""
+        """Delete the job and its pods, without asking. The hub keeps its results or last checkpoint for a time."""
         from .control.lifecycle import delete
 
         self._run(delete, needs.job(self.name, "delete"))
@@ -133,7 +135,7 @@ class Job:
         from .downloads.results import download_results
 
         work = partial(download_results, output=_expand(folder), image=image)
-        return CompleteRun(self._run(work, needs.job_files(self.name)).resolve())
+        return CompleteRun(self._download(work, image))
 
     def download_checkpoint(
         self, path: str | os.PathLike[str] | None = None, *, force: bool = False, image: str = ""
@@ -146,7 +148,26 @@ class Job:
         from .downloads.checkpoint import download_checkpoint
 
         work = partial(download_checkpoint, output=_expand(path), image=image, force=force)
-        return self._run(work, needs.job_files(self.name)).resolve()
+        return self._download(work, image)
+
+    def _download(self, operation: Callable[[Connection, Raw], Awaitable[Path]], image: str) -> Path:
+        """Apply a download to the job, or after its deletion to the volume that it has left."""
+        from .kept.claims import list_claims_of
+        from .kept.deleted_job import open_deleted_job
+        from .kept.records import read_result
+
+        async def work(cluster: Connection) -> Path:
+            try:
+                return await self._apply(operation, cluster)
+            except JobNotFound:
+                claims = await list_claims_of(cluster, self.name)
+                own = [claim for claim in claims if read_result(claim).job_uid == job_uid(self._resource)]
+                if not own:
+                    raise
+            async with open_deleted_job(cluster, own[0], image) as job:
+                return await operation(cluster, job)
+
+        return self._session.run(work, needs.job_files(self.name)).resolve()
 
     def _run(self, operation: Callable[[Connection, Raw], Awaitable[_Result]], needed: Sequence[Right]) -> _Result:
         return self._session.run(partial(self._apply, operation), needed)

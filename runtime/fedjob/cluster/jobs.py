@@ -6,11 +6,13 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
-from ..api.v1alpha1.names import FEDERATED_JOB
+from ..api.v1alpha1.names import FEDERATED_JOB, JOB_LABEL, ROLE_LABEL, SERVER, VOLUME_CLAIM
 from ..api.v1alpha1.traits import Model
 from ..api.v1alpha1.workflows import traits_of
+from ..base.program import program
 from .client import Connection
 from .errors import ApiFailure, JobNotFound, StreamCut, Unreachable, not_found
+from .kept.records import select_kept
 from .watch import watch
 
 Raw = Mapping[str, Any]
@@ -28,11 +30,24 @@ async def find(cluster: Connection, name: str) -> Raw:
     except ApiFailure as e:
         if e.status != 404 or e.no_such_kind:
             raise
+        if await _has_left_results(cluster, name):
+            download = f"{program()} download {name} -n {cluster.namespace}"
+            said = f"no job {name} in namespace {cluster.namespace}: it was deleted"
+            raise JobNotFound(f"{said}; get its results with: {download}") from None
         there = await _names(cluster, cluster.namespace)
         here = None if there is None else [other for _, other in there]
         elsewhere = {namespace for namespace, other in await _names(cluster, "") or () if other == name}
         raise JobNotFound(not_found(name, cluster.namespace, here, elsewhere - {cluster.namespace})) from None
     return job
+
+
+async def _has_left_results(cluster: Connection, name: str) -> bool:
+    query = [("labelSelector", f"{JOB_LABEL}={name},{ROLE_LABEL}={SERVER}")]
+    try:
+        found = await cluster.get(VOLUME_CLAIM.path(cluster.namespace), "list persistentvolumeclaims", query)
+    except ApiFailure:
+        return False
+    return bool(select_kept(found["items"], ()))
 
 
 async def _names(cluster: Connection, namespace: str) -> list[tuple[str, str]] | None:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from safetensors.numpy import load_file
 
+from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION
 from fedjob_operator import names
 from harness.kubernetes.cluster.cluster import Cluster
 from harness.kubernetes.cluster.installation import tracker_secret
@@ -20,6 +21,7 @@ from harness.kubernetes.helm import Helm
 from harness.kubernetes.kube import Kube, until
 
 ROUNDS = 4
+OF_THE_SERVER = f"{names.JOB_LABEL}=by-hand,{names.ROLE_LABEL}={names.SERVER}"
 SCRIPT = f"""
 import numpy as np
 import fedjob
@@ -78,6 +80,16 @@ def readers(kube: Kube) -> list[Any]:
     return kube.list(names.POD, TEAM, f"{names.ROLE_LABEL}=reader")
 
 
+def await_cleanup(command: Command) -> None:
+    """Wait until the hub has removed the sites' updates from the volume of the deleted job."""
+
+    def is_cleaned() -> bool:
+        kept = json.loads(command.run("results", "list", "-o", "json"))
+        return any(each["job"] == "by-hand" and not each["hasSiteUpdates"] for each in kept)
+
+    until("the volume to be cleaned", is_cleaned, JOB_SECONDS)
+
+
 def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Cluster, tmp_path: Path) -> None:
     cluster.apply(tracker_secret(TEAM))
     assert "code   train.py" in command.run("submit", "job.yaml")
@@ -106,5 +118,46 @@ def test_a_job_is_sent_followed_and_brought_home(command: Command, cluster: Clus
     until("the reader to be gone", lambda: not readers(cluster.admin))
     command.run("report", "by-hand", "-o", "end.html")
     assert f"{ROUNDS} of {ROUNDS}" in (tmp_path / "end.html").read_text()
+
+    [claim] = cluster.admin.list(names.VOLUME_CLAIM, TEAM, OF_THE_SERVER)
+    volume = cluster.volume(TEAM, claim["metadata"]["name"])
+    assert (volume / "state/checkpoint").exists()
+    cluster.plane.kubectl("delete", "federatedjob", "by-hand", "--namespace", TEAM)
+    await_cleanup(command)
+    assert not (volume / "state/checkpoint").exists()
+    command.run("download", "by-hand", "-o", "kept.safetensors")
+    assert (tmp_path / "kept.safetensors").read_bytes() == (tmp_path / "model.safetensors").read_bytes()
+    command.run("results", "delete", "by-hand", "--yes")
+    until("the volume to go", lambda: not volume.exists(), JOB_SECONDS)
+
+
+@pytest.mark.nightly
+def test_a_job_that_is_deleted_in_a_round_leaves_no_update_and_continues_from_its_checkpoint(
+    command: Command, cluster: Cluster, tmp_path: Path
+) -> None:
+    command.run("submit", "job.yaml", "--set", "tracking=[]")
+    job = Submitted(cluster, "by-hand")
+    job.round_reached(ROUNDS - 1)
+    spec, [claim] = job.raw["spec"], cluster.admin.list(names.VOLUME_CLAIM, TEAM, OF_THE_SERVER)
+    volume = cluster.volume(TEAM, claim["metadata"]["name"])
+
+    def list_large_files() -> set[str]:
+        return {path.parent.name for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000}
+
+    until("updates of the open round", lambda: f"round-{ROUNDS - 1:06d}" in list_large_files())
+    cluster.plane.kubectl("delete", "federatedjob", "by-hand", "--namespace", TEAM, "--cascade=foreground")
+    await_cleanup(command)
+    assert list_large_files() == {"checkpoint"}
+    command.run("download", "by-hand", "--checkpoint", "-o", "last.safetensors")
+    assert set(load_file(tmp_path / "last.safetensors")["w"]) == {ROUNDS - 1}
+
+    spec.pop("submitter", None)
+    spec["trainer"]["files"]["train.py"] = SCRIPT.replace("            hold()", "            pass")
+    metadata = {"annotations": {ADOPT_ANNOTATION: claim["metadata"]["name"]}}
+    cluster.admin.create(names.FEDERATED_JOB, TEAM, "by-hand", metadata=metadata, spec=spec)
+    command.run("status", "by-hand", "--wait", "--timeout", "5m")
+    command.run("download", "by-hand", "-o", "model.safetensors")
+    assert set(load_file(tmp_path / "model.safetensors")["w"]) == {ROUNDS}
     command.run("cancel", "by-hand", "--yes")
-    until("the job to be gone", lambda: cluster.admin.get(names.FEDERATED_JOB, TEAM, "by-hand") is None)
+    command.run("results", "delete", "by-hand", "--yes")
+    until("the volume to go", lambda: not volume.exists(), JOB_SECONDS)

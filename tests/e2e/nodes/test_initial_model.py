@@ -109,7 +109,8 @@ def test_a_file_is_uploaded_despite_cuts_and_damage_and_a_second_job_starts_from
     cluster.admin.patch(names.FEDERATED_JOB, TEAM, "first", {"spec": {"ttlSecondsAfterFinished": 0}})
 
     second.complete()
-    until("the first job and its volume to go", lambda: len(cluster.admin.list(names.VOLUME_CLAIM, TEAM, f"{names.JOB_LABEL}=first")) == 0)  # fmt: skip
+    until("the first job to go", lambda: cluster.admin.get(names.FEDERATED_JOB, TEAM, "first") is None)
+    fedjob("results", "delete", "first", "--yes")
     final = load_file(second.run / "model.safetensors")
     assert np.array_equal(final["body"], start["body"])
     assert np.allclose(final["head"], start["head"] + 4)

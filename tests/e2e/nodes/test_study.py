@@ -16,7 +16,7 @@ import yaml
 from safetensors.numpy import save_file
 
 from fedjob.transport.objects.tensor_file import file_digest
-from fedjob_operator.names import SITE_JOB, VOLUME_CLAIM
+from fedjob_operator.names import JOB_LABEL, SITE_JOB, VOLUME_CLAIM
 from harness.kubernetes import pages
 from harness.kubernetes.cluster import released
 from harness.kubernetes.cluster.images import Images
@@ -139,7 +139,7 @@ def cut_upload(made):
     hub = made.site.hub
 
     def arrived():
-        claims = hub.admin.list(VOLUME_CLAIM, TEAM)
+        claims = hub.admin.list(VOLUME_CLAIM, TEAM, f"{JOB_LABEL}=scans")
         volume = hub.volume(TEAM, claims[0]["metadata"]["name"]) if claims else None
         return sum(path.stat().st_size for path in volume.rglob("*") if path.is_file()) if volume else 0
 

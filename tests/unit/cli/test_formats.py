@@ -14,7 +14,7 @@ from fedjob.cli.commands import app
 WITHOUT_TABLE = {
     "cancel", "digest", "download", "logs", "manifest", "report", "resume", "schema", "sign", "suspend", "validate",
     "bridge", "new", "track", "upload", "site invite", "site approve", "site revoke", "site download",
-    "data mock", "data schema", "console",
+    "data mock", "data schema", "console", "results delete",
 }  # fmt: skip
 
 

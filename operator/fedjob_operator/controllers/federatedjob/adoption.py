@@ -53,6 +53,8 @@ def find_volumes(context: Context, memory: PersistedState) -> list[EarlierVolume
         return []
     ignored = ignored_claims(job) - {requested_claim(job)}
     found = [volume for volume in context.seen.earlier_volumes if volume.claim.name not in ignored]
+    # The kept results of a deleted job concern a new one only if it names their claim.
+    found = [volume for volume in found if not volume.claim.is_original or volume.claim.name == awaited_claim(job)]
     if memory.server.run > 0:
         # Only a claim that was restored after the job stops it. An earlier release has started jobs beside older ones.
         created = job["metadata"].get("creationTimestamp") or ""

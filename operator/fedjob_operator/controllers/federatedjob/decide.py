@@ -54,7 +54,7 @@ from .status import StatusInput, compose
 def desired_state(seen: Observed, now: datetime, settings: Settings, trust: Trust) -> Plan:
     """Return the plan for a job. The plan for a job that is in its desired state writes nothing."""
     if "deletionTimestamp" in seen.job["metadata"]:
-        # The garbage collector deletes the rest, but no SiteJobs in other namespaces, and a finalizer may hold it up.
+        # The garbage collector deletes no SiteJobs in other namespaces, and a finalizer may hold it up.
         return Plan(delete=assignments.delete_all(seen))
 
     if claim := adoption.find_foreign_claim(seen):

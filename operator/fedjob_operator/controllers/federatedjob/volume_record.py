@@ -15,12 +15,12 @@ from pydantic import Field
 from fedjob.api import FederatedJob
 from fedjob.api.v1alpha1.adoption import RECORD_ANNOTATION, adoption_of
 from fedjob.api.v1alpha1.fields import Part
+from fedjob.api.v1alpha1.retention import CLAIM_UID_ANNOTATION
 from fedjob.api.v1alpha1.status import AdoptedSite, JobStatus
 
 from ... import names
 from ...resources.observed import Raw
 from ...resources.plan import Manifest, Plan
-from ..common.manifests.meta import owner_reference
 from .context import Context
 from .persisted import PersistedState
 
@@ -45,7 +45,7 @@ class VolumeRecord(Part):
 
 
 def added_to(plan: Plan, context: Context, memory: PersistedState) -> Plan:
-    """Return the plan with a write of the job's record, if its claim lacks it. That also makes the job its owner."""
+    """Return the plan with a write of the job's record, if its claim lacks it."""
     claim = context.seen.claim
     is_adopted = bool(adoption_of(context.seen.job))
     has_state = is_adopted or memory.running_at is not None or memory.verdict is not None
@@ -56,15 +56,13 @@ def added_to(plan: Plan, context: Context, memory: PersistedState) -> Plan:
     record = "" if is_unverified else _describe(context)
     # Commands read the volume in the hub's current image, as they may not support the one that has written it.
     image = context.settings.server_image
-    is_current = record == claim.record and image == claim.image
-    if is_current and (claim.owner or not is_adopted):
+    if (record, image, claim.uid) == (claim.record, claim.image, claim.recorded_uid):
         return plan
     metadata = {
         "name": claim.name,
         "namespace": context.namespace,
         "uid": claim.uid,  # a precondition, so that no write creates a claim
-        "annotations": {RECORD_ANNOTATION: record, names.IMAGE_ANNOTATION: image},
-        "ownerReferences": [owner_reference(context.make_manifest_input(memory).owner)],
+        "annotations": {RECORD_ANNOTATION: record, names.IMAGE_ANNOTATION: image, CLAIM_UID_ANNOTATION: claim.uid},
     }
     kind = names.VOLUME_CLAIM
     return replace(plan, record={"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata})
@@ -118,6 +116,16 @@ def select_status(status: Raw) -> Manifest:
     sites = (site for site in status.get("sites") or () if "state" in site)
     selected["sites"] = [{key: site[key] for key in ("name", "state", "reason") if key in site} for site in sites]
     return selected
+
+
+def is_complete(text: str) -> bool:
+    """Return whether the record in a claim's annotation is valid, and that of a complete job."""
+    try:
+        record = parse(text)
+    except ValueError:
+        return False
+    conditions = record.status.conditions if record else None
+    return any((each.type, each.status) == ("Complete", "True") for each in conditions or ())
 
 
 def parse(text: str) -> VolumeRecord | None:

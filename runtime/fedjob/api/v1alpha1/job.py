@@ -758,8 +758,8 @@ class JobSpec(Part):
         default=None,
         ge=0,
         le=MAX_SECONDS,
-        description="Seconds after which a complete or failed job is deleted, with its server's volume. That deletes "
-        "the model, or the checkpoint from which a failed job could continue, even if it is the only copy. "
+        description="Seconds after which a complete or failed job is deleted. The hub keeps its results, or the "
+        "last checkpoint of a failed job, for the time that its chart sets, by default 30 days. "
         "A GitOps tool creates the deleted job again, which then trains again. Default: never.",
     )
     clean_pod_policy: Literal["Running", "All", "None"] = Field(

@@ -30,7 +30,7 @@ from ..options import (
     Vary,
     choose_job_file,
 )
-from . import hub_commands, site_commands
+from . import hub_commands, results_commands, site_commands
 from .options import EXIT_CODES, Context, Format, Image, JobName, Kubeconfig, Namespace, parse_duration
 from .runner import on_cluster, refuse
 
@@ -48,6 +48,7 @@ def register(app: typer.Typer) -> None:
     command(epilog=EXIT_CODES)(manifest)  # works without a cluster
     for function in (submit, upload, get, status, logs, suspend, resume, download, cancel):
         command(epilog=EXIT_CODES, rich_help_panel=_PANEL)(function)
+    app.add_typer(results_commands.app, name="results", rich_help_panel=_PANEL)
     app.add_typer(site_commands.app, name="site", rich_help_panel=_PANEL)
     app.add_typer(hub_commands.app, name="hub", rich_help_panel=_PANEL)
 
@@ -434,12 +435,16 @@ def download(
     everything: Annotated[
         bool, typer.Option("--all", help="All results, as a run directory: models, tables, metrics and the report.")
     ] = False,
+    claim: Annotated[
+        str,
+        typer.Option(metavar="NAME", help="The claim of a deleted job, from `results list`.", show_default=False),
+    ] = "",
 ) -> None:
     """Download the results of a job from its server's volume, and print their path.
 
     A job with a global model gives that model's file, verified by its digest. Any other job gives a run directory with
     its tables, its statistics or the model of each site. An interrupted download resumes by itself, or when the command
-    is run again.
+    is run again. If no job has the name, the results are those that the hub keeps of the last deleted one.
 
     Example: `fedjob download digits -o model.safetensors`
     """
@@ -452,16 +457,17 @@ def download(
         from ...cluster.downloads.checkpoint import download_checkpoint
         from ...cluster.downloads.models import download_model
         from ...cluster.downloads.results import download_results
-        from ...cluster.jobs import find, has_global_model
+        from ...cluster.jobs import has_global_model
+        from ...cluster.kept.deleted_job import open_job
 
-        job = await find(cluster, name)
         try:
-            if checkpoint:
-                path = await download_checkpoint(cluster, job, output, image, force=force)
-            elif best or (has_global_model(job) and not everything):
-                path = await download_model(cluster, job, output, image, force=force, best=best)
-            else:
-                path = await download_results(cluster, job, output, image)
+            async with open_job(cluster, name, image, claim) as job:
+                if checkpoint:
+                    path = await download_checkpoint(cluster, job, output, image, force=force)
+                elif best or (has_global_model(job) and not everything):
+                    path = await download_model(cluster, job, output, image, force=force, best=best)
+                else:
+                    path = await download_results(cluster, job, output, image)
         except OSError as e:
             refuse(
                 f"cannot write {output or e.filename or 'the download'}: {e.strerror or e}; name another place with -o"
@@ -481,7 +487,9 @@ def cancel(
     context: Context = None,
     kubeconfig: Kubeconfig = None,
 ) -> None:
-    """Delete a job and everything it owns: pods, checkpoint and model. To only pause it, use `suspend`.
+    """Delete a job and its pods. To only pause it, use `suspend`.
+
+    The hub keeps the job's results or its last checkpoint for a time; see `fedjob results`.
 
     Example: `fedjob cancel digits`
     """
@@ -490,12 +498,12 @@ def cancel(
     names = [name, *(others or ())]
 
     async def work(cluster: Connection) -> int:
-        from ...cluster.control.lifecycle import delete, describe_loss
+        from ...cluster.control.lifecycle import delete, describe_deletion
         from ...cluster.jobs import find
 
         jobs = {each: await find(cluster, each) for each in names}  # first, so that a typo deletes nothing
         for each, job in jobs.items():
-            if not (yes or confirmed(f"{describe_loss(job)}\nDelete it?")):
+            if not (yes or confirmed(f"{await describe_deletion(cluster, job)}\nDelete it?")):
                 say(f"{each} was not deleted", err=True)
                 return EXIT_USAGE
             await delete(cluster, job)

@@ -57,6 +57,16 @@ def job_files(name: str, verbs: str = "", *, watch: bool = False) -> list[Right]
     return [*job(name, verbs, watch=watch), *SERVER_VOLUME]
 
 
+def list_results() -> list[Right]:
+    """Return the permissions of `fedjob results list`."""
+    return [Right("list", _JOBS), Right("list", "persistentvolumeclaims")]
+
+
+def delete_results(name: str) -> list[Right]:
+    """Return the permissions of `fedjob results delete`. The claim's name is not known in advance."""
+    return [*job(name), *rights("list delete", "persistentvolumeclaims")]
+
+
 def report(name: str) -> list[Right]:
     """Return the permissions of `fedjob report` for a job whose report the hub has stored."""
     return [*job(name), Right("get", _REPORTS, name)]

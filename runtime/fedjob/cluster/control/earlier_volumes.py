@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.adoption import ADOPT_ANNOTATION, IGNORE_ANNOTATION
 from ...api.v1alpha1.names import FEDERATED_JOB, JOB_LABEL, ROLE_LABEL, SERVER, VOLUME_CLAIM
+from ...api.v1alpha1.retention import is_original
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
 from ..client import FIELD_MANAGER, MERGE, Connection
@@ -55,7 +56,7 @@ async def start_over(cluster: Connection, name: str) -> None:
         await patch(cluster, job, {"suspend": False})
     announce(f"{name} trains on a new volume; watch it with: {call('status', job)} -w")
     if claims:
-        notify(f"PersistentVolumeClaim {names_text(claims)} stays until you delete it")
+        notify(f"PersistentVolumeClaim {names_text(claims)} is left as it is")
 
 
 async def _check_waiting(cluster: Connection, job: Raw) -> None:
@@ -79,7 +80,10 @@ async def _list_claims(cluster: Connection, job: Raw) -> list[Raw]:
     query = [("labelSelector", f"{JOB_LABEL}={job['metadata']['name']},{ROLE_LABEL}={SERVER}")]
     what = f"list persistentvolumeclaims in namespace {namespace}"
     claims = (await cluster.get(VOLUME_CLAIM.path(namespace), what, query))["items"]
-    return [claim for claim in claims if not claim["metadata"].keys() & {"ownerReferences", "deletionTimestamp"}]
+    staying = (claim for claim in claims if not claim["metadata"].keys() & {"ownerReferences", "deletionTimestamp"})
+    # Neither the job's own claim counts, nor the kept results of a deleted job.
+    awaited = adoption.awaited_claim(job)
+    return [claim for claim in staying if not is_original(claim["metadata"]) or claim["metadata"]["name"] == awaited]
 
 
 def _choose_claim(job: Raw, claims: list[Raw], wanted: str) -> str:

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...api.v1alpha1.names import FEDERATED_JOB
+from ...api.v1alpha1.adoption import job_uid
+from ...api.v1alpha1.names import FEDERATED_JOB, ROLE_LABEL, SERVER, UID_LABEL, VOLUME_CLAIM
 from ...api.v1alpha1.reasons import REMOVED
 from ...base.program import program
 from ...base.text.formatting import names_text
 from ..client import FIELD_MANAGER, MERGE, Connection
 from ..errors import ApiFailure, JobNotFound, JobStateError
 from ..events import announce, notify
-from ..jobs import Raw, has_global_model, publishes, verdict
+from ..jobs import Raw, publishes, verdict
 from ..status import next_steps
 from ..status.job_view import obstacles
 from ..status.operator_health import neglect, observed
 from ..status.views import line
+from ..volumes.temporary_pod import list_if_allowed
 from .submitter import apply_as_submitter
 
 _TRIES = 5
@@ -55,7 +57,7 @@ async def _apply_once(cluster: Connection, document: dict[str, Any], *, resumes:
         how = "is complete;" if end[0] else "has failed; to continue it with this file, add --resume. Otherwise"
         raise JobStateError(
             f"{name} already exists in namespace {namespace} and {how} change metadata.name, or delete the old job "
-            f"and its model with: {program()} cancel {name} -n {namespace}"
+            f"with: {program()} cancel {name} -n {namespace}"
         )
     status, job = await apply_as_submitter(cluster, document, before)
     if status == 201 or before is None:
@@ -117,7 +119,7 @@ async def patch(cluster: Connection, job: Raw, spec: Raw, annotations: Raw | Non
 
 
 async def delete(cluster: Connection, job: Raw) -> None:
-    """Delete a job with everything that it owns."""
+    """Delete a job with everything that it owns. Its volume stays."""
     name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
     what = f"delete the job {name} in namespace {namespace} (delete federatedjobs.fedjob.dev)"
     options = {"propagationPolicy": "Background", "preconditions": {"uid": job["metadata"]["uid"]}}
@@ -134,22 +136,29 @@ async def delete(cluster: Connection, job: Raw) -> None:
         announce(f"{deleted}; its pods stop within 30 s")
 
 
-def describe_loss(job: Raw) -> str:
-    """Return what is lost with a job, and how to keep it."""
+async def describe_deletion(cluster: Connection, job: Raw) -> str:
+    """Return what a job's deletion ends, and what it leaves."""
     name, namespace = job["metadata"]["name"], job["metadata"]["namespace"]
     end = verdict(job)
+    is_complete = end is not None and end[0]
+    what = "results" if is_complete else "last checkpoint"
+    if await _owns_its_claim(cluster, job):
+        download = next_steps.call("download", job) + ("" if is_complete else " --checkpoint")
+        fate = f"this hub's release also deletes its {what}; save that first with: {download}"
+    else:
+        fate = f"the hub keeps its {what} for a time: {program()} results list -n {namespace}"
+
+    if is_complete:
+        return f"this deletes {name} in namespace {namespace}\n{fate}"
     if end is None:
-        keep = f"to pause it instead: {program()} suspend {name} -n {namespace}"
-        return f"this deletes {name} in namespace {namespace} ({line(job)}) and its state, with the checkpoint; {keep}"
-    if end[0] and not has_global_model(job):
-        keep = f"to keep them: {next_steps.call('download', job)}"
-        return f"this deletes {name} in namespace {namespace} and its results; {keep}"
-    if end[0] and not publishes(job):
-        return f"this deletes {name} in namespace {namespace} and its report; its model stays at the sites"
-    if end[0]:
-        keep = f"to keep the model: {program()} download {name} -n {namespace}"
-        return f"this deletes {name} in namespace {namespace}, its model and its report; {keep}"
-    keep = f"to continue it instead: {next_steps.call('resume', job)}"
-    if next_steps.has_checkpoint(job):
-        keep += f"; to keep its model: {next_steps.call('download', job)} --checkpoint"
-    return f"this deletes {name} in namespace {namespace}, which has failed, its checkpoint and its report; {keep}"
+        instead = f"to pause it instead: {next_steps.call('suspend', job)}"
+        return f"this ends and deletes {name} in namespace {namespace} ({line(job)}); {instead}\n{fate}"
+    instead = f"to continue it instead: {next_steps.call('resume', job)}"
+    return f"this deletes {name} in namespace {namespace}, which has failed; {instead}\n{fate}"
+
+
+async def _owns_its_claim(cluster: Connection, job: Raw) -> bool:
+    """Return whether a job's volume goes with it, as at a hub of an earlier release."""
+    query = [("labelSelector", f"{UID_LABEL}={job_uid(job)},{ROLE_LABEL}={SERVER}")]
+    claims = await list_if_allowed(cluster, VOLUME_CLAIM, job["metadata"]["namespace"], query)
+    return any(claim["metadata"].get("ownerReferences") for claim in claims)

@@ -21,7 +21,8 @@ from ..access.access_review import explain
 from ..client import Connection
 from ..errors import ApiFailure, ClusterError, JobStateError
 from ..events import notify
-from ..jobs import Raw, find
+from ..jobs import Raw
+from ..kept.deleted_job import open_job
 from ..status.job_view import summarize
 from ..status.views import line
 from ..volumes.download import fetch, part_of
@@ -34,7 +35,11 @@ async def download_records(cluster: Connection, name: str, folder: Path, image: 
 
     The volume has all records. A user who may not reach it gets those of the job's JobReport.
     """
-    job = await find(cluster, name)
+    async with open_job(cluster, name, image) as job:
+        await _download_records(cluster, job, folder, image)
+
+
+async def _download_records(cluster: Connection, job: Raw, folder: Path, image: str) -> None:
     try:
         async with Volume(cluster, job, image) as volume:
             await fetch_records(volume, folder)
@@ -42,7 +47,7 @@ async def download_records(cluster: Connection, name: str, folder: Path, image: 
         if e.denial is None:
             raise
         if why := await _bring_stored_records(cluster, job, folder):
-            remedy = await explain(cluster, e, needs.job_files(name))
+            remedy = await explain(cluster, e, needs.job_files(job["metadata"]["name"]))
             raise ClusterError(f"{why}, and the server's volume is out of reach: {remedy}") from None
         _write_job(job, folder)
 

@@ -1,4 +1,4 @@
-"""What a user should know of a job's end: how a failed one continues, and when a TTL deletes its model."""
+"""What a user should know of a job's end: how a failed one continues, and when a TTL deletes it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def lines(job: Raw) -> list[str]:
 
 
 def expiry(job: Raw) -> str:
-    """Return when a job's TTL deletes it, with what, and how to keep that; "" if it has none."""
+    """Return when a job's TTL deletes it, and what becomes of its results; "" if it has none."""
     ttl, end = job["spec"].get("ttlSecondsAfterFinished"), verdict(job)
     if ttl is None or condition(job, "Accepted").get("reason") == "NotResumable":
         return ""
@@ -47,12 +47,9 @@ def expiry(job: Raw) -> str:
     if end is not None and (ended := job["status"].get("completionTime")):
         when = f"at {datetime.fromisoformat(ended) + timedelta(seconds=ttl):%Y-%m-%dT%H:%M:%SZ}"
     if end is not None and not end[0]:
-        loss = "its checkpoint; it cannot continue after that"
-    elif not has_global_model(job):
-        loss = "its results"
-    elif publishes(job):
-        keep = f"download it before: {call('download', job)}" if ttl else "no time is left to download it"
-        loss = f"{'its model' if end else 'its model or checkpoint'}; {keep}"
+        fate = "it cannot be resumed after that, and the hub keeps its last checkpoint for a time"
+    elif has_global_model(job) and not publishes(job):
+        fate = "its pods go too, and a site without a volume for the model loses it"
     else:
-        loss = "its report, and the sites' pods; a site without a volume for the model loses it"
-    return f"spec.ttlSecondsAfterFinished deletes {job['metadata']['name']} {when}, with {loss}"
+        fate = f"the hub then keeps its results for a time, for: {call('download', job)}"
+    return f"spec.ttlSecondsAfterFinished deletes {job['metadata']['name']} {when}; {fate}"

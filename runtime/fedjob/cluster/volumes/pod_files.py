@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar, Self
 
 from ...api import refusal
@@ -33,6 +33,8 @@ from . import reader_pod, temporary_pod
 from .claim import mountable
 from .reader_pod import READER, Purpose
 from .temporary_pod import await_reader, has_ended, runs
+
+KEPT_CLAIM = "keptClaim"  # in a job that was rebuilt after its deletion: the UID of its claim
 
 _COMMAND_TRIES = 5
 # The settings of a job that has ended are fixed, so that only the namespace's rules can change.
@@ -122,7 +124,8 @@ class Volume:
             raise ClusterError(f"the server of {self.job['metadata']['name']} does not run")
         if self._reader and not await self._reader_runs():
             await self._remove_reader()
-        if not self._reader:
+        # A deleted job was rebuilt through a pod that still runs.
+        if not self._reader and not (KEPT_CLAIM in self.job and await self._share_reader()):
             await self._start_reader(query)
         return self._reader, READER
 
@@ -146,6 +149,7 @@ class Volume:
             raise ClusterError(f"volume {claim['name']} does not record the server's image; name one with --image")
         owner = self.job["metadata"]
         purpose = Purpose(claim["name"], owner["name"], job_uid(self.job), writes=self.writes, owner_uid=owner["uid"])
+        purpose = replace(purpose, claim_uid=self.job.get(KEPT_CLAIM, ""))
         templates = reader_pod.choose_templates([await self._template(notes, query), *await self._other_templates()])
         ranges = await self._list(LIMIT_RANGE)
         pods = [pod for template in templates for pod in reader_pod.candidates(purpose, image, template, ranges)]

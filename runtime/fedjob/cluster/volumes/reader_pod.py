@@ -27,6 +27,7 @@ from ...api.v1alpha1.names import (
     STATE_FOLDER,
     UID_LABEL,
     USER,
+    VOLUME_CLAIM,
 )
 
 Raw = Mapping[str, Any]
@@ -52,6 +53,7 @@ class Purpose:
 
     folder: of the claim, "" for all of it. job: its name, "" for none. job_uid: of a FederatedJob that owns the pod.
     owner_uid: its metadata.uid, if that differs because it has adopted a volume.
+    claim_uid: if the job was deleted; the claim then owns the pod.
     """
 
     claim: str
@@ -60,6 +62,7 @@ class Purpose:
     folder: str = ""
     writes: bool = False
     owner_uid: str = ""
+    claim_uid: str = ""
 
 
 def recorded(notes: Mapping[str, str], key: str) -> dict[str, Any]:
@@ -165,10 +168,16 @@ def _metadata(purpose: Purpose, like: Raw) -> dict[str, Any]:
     }
     if purpose.job_uid:
         labels[UID_LABEL] = purpose.job_uid
-        kind = {"apiVersion": FEDERATED_JOB.api_version, "kind": FEDERATED_JOB.name}
-        uid = purpose.owner_uid or purpose.job_uid
-        metadata["ownerReferences"] = [{**kind, "name": purpose.job, "uid": uid, "controller": True}]
+        metadata["ownerReferences"] = [_owner(purpose)]
     return metadata
+
+
+def _owner(purpose: Purpose) -> dict[str, Any]:
+    if purpose.claim_uid:
+        kind, name, uid = VOLUME_CLAIM, purpose.claim, purpose.claim_uid
+    else:
+        kind, name, uid = FEDERATED_JOB, purpose.job, purpose.owner_uid or purpose.job_uid
+    return {"apiVersion": kind.api_version, "kind": kind.name, "name": name, "uid": uid, "controller": True}
 
 
 def _container(purpose: Purpose, image: str, like: Raw, resources: Raw) -> dict[str, Any]:

@@ -81,6 +81,7 @@ def make(user: Kube, admin: Kube, namespace: str, kind: Kind, name: str, **more:
 
 CERTIFICATE = {"type": "kubernetes.io/tls", "stringData": {"tls.key": "", "tls.crt": ""}}
 OPAQUE = {"type": "Opaque", "stringData": {"password": ""}}
+CLAIM_SPEC = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 EVERYWHERE: dict[str, Any] = {"podSelector": {}, "policyTypes": ["Ingress"]}
 
 
@@ -105,6 +106,8 @@ def test_the_operators_own_objects_are_accepted(forger: Kube, admin: Kube, names
         (names.SERVICE, "api", {"spec": {"ports": [{"port": 1}]}}, "objects named fj-"),
         (names.NETWORK_POLICY, "allow-all", {"spec": EVERYWHERE}, "objects named fj-"),
         (names.NETWORK_POLICY, "fj-a", {"spec": EVERYWHERE, "owners": []}, "owned by a FederatedJob"),
+        (names.VOLUME_CLAIM, "fj-a", {"spec": CLAIM_SPEC, "owners": []}, "owned by a FederatedJob"),  # no server's
+        (names.JOB, "fj-a-clean", {"spec": JOB_SPEC, "owners": []}, "owned by a FederatedJob"),
         (names.JOB, "miner", {"spec": JOB_SPEC}, "objects named fj-"),
     ],
 )
@@ -131,6 +134,19 @@ def test_a_job_of_others_is_not_deleted(forger: Kube, admin: Kube, namespace: st
     admin.create(names.JOB, namespace, "payroll", spec=JOB_SPEC)
     with pytest.raises(RefusedError, match="objects named fj-"):
         forger.call("DELETE", names.JOB.path(namespace, "payroll"))
+
+
+def test_only_the_claim_of_a_server_is_deleted(forger: Kube, admin: Kube, namespace: str) -> None:
+    archive = {"labels": {names.MANAGED_BY: names.MANAGER}}
+    admin.create(names.VOLUME_CLAIM, namespace, "patients", spec=CLAIM_SPEC)
+    admin.create(names.VOLUME_CLAIM, namespace, "fj-audit-archive", metadata=archive, spec=CLAIM_SPEC)
+    with pytest.raises(RefusedError, match="objects named fj-"):
+        forger.call("DELETE", names.VOLUME_CLAIM.path(namespace, "patients"))
+    with pytest.raises(RefusedError, match="those of servers"):
+        forger.call("DELETE", names.VOLUME_CLAIM.path(namespace, "fj-audit-archive"))
+    relabeled = {"metadata": {"labels": {names.ROLE_LABEL: names.SERVER}}}
+    with pytest.raises(RefusedError, match="may not relabel"):
+        forger.patch(names.VOLUME_CLAIM, namespace, "fj-audit-archive", relabeled)
 
 
 @pytest.mark.parametrize(("labels", "word"), [({}, "must have the label"), (LABELS, "")], ids=["theirs", "ours"])

@@ -109,7 +109,7 @@ class Stage:
                 metadata, spec = raw["metadata"], dict(raw.get("spec") or {})
                 for given in ("clusterIP", "clusterIPs"):
                     spec.pop(given, None)
-                child = {"labels": metadata["labels"], "owners": metadata["ownerReferences"], "spec": spec}
+                child = {"labels": metadata["labels"], "owners": metadata.get("ownerReferences"), "spec": spec}
                 if kind is names.SITE_JOB:
                     child["status"] = raw["status"]
                 found[f"{kind.name} {metadata['name']}"] = child

@@ -23,6 +23,7 @@ import yaml
 
 from fedjob import __version__
 from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION
+from fedjob.api.v1alpha1.retention import CLAIM_UID_ANNOTATION
 from fedjob.local.ports import reserve_port
 from fedjob.telemetry.records import read_history
 from fedjob.trust.security import join_code
@@ -426,6 +427,9 @@ def test_a_site_pauses_a_job_that_its_hub_may_adopt_and_continues_it_in_the_same
     spec, [before] = job.raw["spec"], site.site_jobs()
     hub.operators[-1].kill()
     plane.kubectl("delete", "federatedjob", job.name, "--namespace", job.namespace, "--cascade=orphan")
+    [claim] = admin.list(names.VOLUME_CLAIM, job.namespace)
+    restored = {"annotations": {CLAIM_UID_ANNOTATION: "of-the-lost-cluster"}}
+    admin.patch(names.VOLUME_CLAIM, job.namespace, claim["metadata"]["name"], {"metadata": restored})
     # The site is further than the backup.
     further = {"job": {"attempt": 3}, "restarts": {"forgiven": 2}}
     site.admin.patch(names.SITE_JOB, site.namespace, before["metadata"]["name"], {"spec": further})
@@ -434,7 +438,6 @@ def test_a_site_pauses_a_job_that_its_hub_may_adopt_and_continues_it_in_the_same
     until("the site to pause the job", lambda: site.site_jobs()[0]["spec"].get("suspend"), 120)
     until("its pods to go", lambda: at_site.bury() or not at_site.live(names.CLIENT))
 
-    [claim] = admin.list(names.VOLUME_CLAIM, job.namespace)
     metadata = {"annotations": {ADOPT_ANNOTATION: claim["metadata"]["name"]}}
     admin.create(names.FEDERATED_JOB, job.namespace, job.name, metadata=metadata, spec=spec)
     until("the adoption", lambda: kubelet.bury() or job.status.get("attempt") == 101)

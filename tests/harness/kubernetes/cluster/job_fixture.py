@@ -243,9 +243,12 @@ class Submitted:
         return sum(int(one.get("status", {}).get("run") or 0) for one in self.site_jobs())
 
     def delete(self) -> None:
-        """Delete the job. Returns when all its objects are gone."""
+        """Delete the job and its results. Returns when all its objects are gone."""
         labels = f"{names.UID_LABEL}={self.raw['metadata']['uid']}"
         self.kube.delete(names.FEDERATED_JOB, self.namespace, self.name)
+        self.kube.call(
+            "DELETE", names.VOLUME_CLAIM.path(self.namespace), labelSelector=labels, propagationPolicy="Foreground"
+        )
         for kind in (names.POD, names.JOB, names.SITE_JOB, names.VOLUME_CLAIM, names.SECRET, names.CONFIG_MAP):
             until(f"every {kind.name} of {self.name} to go", partial(self._none_left, kind, labels))
 

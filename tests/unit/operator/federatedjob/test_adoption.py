@@ -10,6 +10,7 @@ import pytest
 from fedjob.api import SiteJobSpec
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE
 from fedjob.api.v1alpha1.adoption import ADOPT_ANNOTATION, IGNORE_ANNOTATION, RECORD_ANNOTATION, RESTORING_ANNOTATION
+from fedjob.api.v1alpha1.retention import is_original
 from fedjob.trust.policy.approval import assignment_digest
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
@@ -110,7 +111,7 @@ def test_an_adopted_job_is_the_same_job_to_its_sites_in_a_later_attempt(world, o
     assert len(world.pods(CLIENT)) == 2
     [mounted] = objects(world, CLAIM)
     assert mounted["metadata"]["name"] == name
-    assert mounted["metadata"]["ownerReferences"][0]["uid"] == job_of(world)["metadata"]["uid"]
+    assert is_original(mounted["metadata"])  # so that it is kept, and expires, after this job's deletion
     [server] = world.jobs(SERVER)
     variables = server["spec"]["template"]["spec"]["containers"][0]["env"]
     assert COMPLETED_ROUNDS_VARIABLE in {each["name"] for each in variables}, "or an empty volume would start over"
@@ -144,7 +145,6 @@ def test_a_complete_job_is_complete_without_a_pod_and_its_ttl_begins_again(world
     world.now += timedelta(hours=1)
     world.settle()
     assert not objects(world, JOB)
-    assert not objects(world, CLAIM)
 
 
 @pytest.mark.integration

@@ -14,6 +14,7 @@ from typing import Any
 from fedjob.api import FederatedJob
 from fedjob.api.config import COMPLETED_ROUNDS_VARIABLE, MALLOC_ENVIRONMENT, Report, ServerConfig, text
 from fedjob.api.v1alpha1.names import BASE_FILE
+from fedjob.api.v1alpha1.retention import OUTLIVES_ANNOTATION
 from fedjob.api.v1alpha1.workflows.custom import code_in, file_of
 from fedjob.base.environment import FIXED_HASH_SEED
 from fedjob.trust.security.tls import SERVER_ENVIRONMENT
@@ -24,7 +25,7 @@ from ....resources.plan import Create, Issue, Manifest
 from ....settings import Settings
 from ...common import settings_digest
 from ...common.manifests import ca_bundle, code, network, wrapper
-from ...common.manifests.meta import Owner, child, labels
+from ...common.manifests.meta import Owner, child, labels, signed
 from ...common.manifests.pod import (
     SCRAPED_TAGS,
     base_variables,
@@ -185,7 +186,7 @@ def certificate(of: ServerContext) -> Issue:
 
 
 def volume_claim(of: ServerContext) -> Manifest:
-    """Return the PersistentVolumeClaim for the server's state."""
+    """Return the PersistentVolumeClaim for the server's state. It has no owner: see `retention`."""
     spec: dict[str, Any] = {
         "accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": of.job.spec.server.storage.size}},
@@ -198,7 +199,10 @@ def volume_claim(of: ServerContext) -> Manifest:
     if placement := _placement(of):
         notes[names.PLACEMENT_ANNOTATION] = json.dumps(placement)
     notes[names.TEMPLATE_ANNOTATION] = json.dumps(_template(of), sort_keys=True)
-    return child(names.VOLUME_CLAIM, of.base, of.owner, of.labels, notes, spec=spec)
+    notes[OUTLIVES_ANNOTATION] = "true"
+    metadata = {"name": of.base, "namespace": of.job.metadata.namespace, "labels": of.labels, "annotations": notes}
+    kind = names.VOLUME_CLAIM
+    return signed({"apiVersion": kind.api_version, "kind": kind.name, "metadata": metadata, "spec": spec})
 
 
 def _template(of: ServerContext) -> dict[str, Any]:

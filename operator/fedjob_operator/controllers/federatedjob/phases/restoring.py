@@ -31,6 +31,8 @@ def adopt(context: Context, memory: PersistedState, volume: EarlierVolume) -> Pl
     # What the job has started under its own UID is out of sight afterwards, so that goes first.
     if deletions := _stop_all(context, [volume]) or server_jobs.delete(context, volume.jobs):
         return Plan(delete=deletions, again=1.0)
+    if volume.is_being_cleaned:
+        return Plan(again=1.0)  # `retention` stops that
     if context.progress:
         return discard_status(volume.claim.name)  # the fields of a server's report would outlast an apply
     return Plan(status=adoption.compose_status(context, memory, volume), again=0.0)

@@ -11,6 +11,7 @@ from e2e.control_plane.operator.cli.conftest import CLI_SECONDS, COMPLETE
 from e2e.control_plane.operator.cli.test_results import Hands
 from e2e.control_plane.operator.conftest import SYSTEM
 from fedjob.api.v1alpha1.adoption import RECORD_ANNOTATION
+from fedjob.api.v1alpha1.retention import is_original
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.control_plane import ADMIN
@@ -37,6 +38,22 @@ def delete(job, plane, kubelet, cascade):
     kubelet.bury()
 
 
+def delete_claim(job, kubelet, name):
+    job.kube.delete(names.VOLUME_CLAIM, job.namespace, name)
+    until("the claim to go", lambda: kubelet.bury() or not job.kube.get(names.VOLUME_CLAIM, job.namespace, name))
+
+
+def restore_claim(job, plane, kubelet):
+    """Delete a job and its claim, and create a copy of the claim, as a restore does."""
+    [claim] = claims(job)
+    name = claim["metadata"]["name"]
+    delete(job, plane, kubelet, "background")
+    until("the claim, which is not bound, to go", lambda: kubelet.bury() or not claims(job))
+    metadata = {part: claim["metadata"][part] for part in ("name", "labels", "annotations")}
+    job.kube.call("POST", names.VOLUME_CLAIM.path(job.namespace), {"metadata": metadata, "spec": claim["spec"]})
+    return name
+
+
 @pytest.mark.nightly
 def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_over(
     plane, admin, shared_operator, submit, kubelet, scientist, fedjob
@@ -44,8 +61,8 @@ def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_
     job = submit()
     kubelet.end(train(job, kubelet), 0, COMPLETE)
     until("the result on the claim", lambda: "RoundsCompleted" in str(claims(job)[0]["metadata"]["annotations"]))
-    [claim], status = (each["metadata"]["name"] for each in claims(job)), job.status
-    delete(job, plane, kubelet, "orphan")
+    status = job.status
+    claim = restore_claim(job, plane, kubelet)
 
     def has_own_jobs():
         owners = (raw["metadata"].get("ownerReferences") or () for raw in admin.list(names.JOB, job.namespace))
@@ -57,11 +74,11 @@ def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_
     assert "--adopt" in fedjob("resume", job.name, code=3).stderr
     assert claim in fedjob("resume", job.name, "--adopt", "--claim", "other", code=3).stderr
     assert "is complete, and trains nothing" in fedjob("resume", job.name, "--adopt").stdout
-    until("the claim to be the job's", lambda: job.raw["metadata"]["uid"] in str(claims(job)[0]["metadata"]))
+    until("the claim to be the job's", lambda: is_original(claims(job)[0]["metadata"]))
     assert (job.condition("Complete"), has_own_jobs()) == (("True", "RoundsCompleted"), False)
 
     # With the status of the first job, as Velero can restore it.
-    delete(job, plane, kubelet, "orphan")
+    restore_claim(job, plane, kubelet)
     submit().wait("Accepted", "False", "EarlierVolumeFound")
     admin.patch(names.FEDERATED_JOB, job.namespace, job.name, {"status": status}, "/status")
     until(
@@ -73,10 +90,10 @@ def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_
     until("a server", has_own_jobs)
     assert len(claims(job)) == 2
 
-    admin.delete(names.VOLUME_CLAIM, job.namespace, claim)
+    delete_claim(job, kubelet, claim)
     delete(job, plane, kubelet, "background")
     submit()
-    until("a server, as the last claim goes with its job", has_own_jobs)
+    until("a server, as the claim of a deleted job holds up no other", has_own_jobs)
 
 
 def test_a_backup_brings_back_a_running_job_with_the_files_of_its_volume(
@@ -102,9 +119,8 @@ def test_a_backup_brings_back_a_running_job_with_the_files_of_its_volume(
 
     operator.stop()
     delete(job, plane, kubelet, "background")
-    until(
-        "everything of the job to go", lambda: kubelet.bury() or not (claims(job) or admin.list(names.POD, namespace))
-    )
+    until("the job's pods to go", lambda: kubelet.bury() or not admin.list(names.POD, namespace))
+    delete_claim(job, kubelet, claims(job)[0]["metadata"]["name"])
     [archive] = (tmp_path / "saved").glob("*.tar")
     whole = archive.read_bytes()
     archive.write_bytes(whole[:-1] + b"x")

@@ -189,6 +189,7 @@ def test_one_remedy_suffices_for_every_other_command(
     run("resume digits")
     run("cancel digits --yes")
     assert admin.get(names.FEDERATED_JOB, namespace, "digits") is None
+    run("results list")
 
     write_values(tmp_path / "start.safetensors", {"w": np.ones(3)})
     document = yaml.safe_load(job_file.read_text())

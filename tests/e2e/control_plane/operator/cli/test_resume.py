@@ -46,7 +46,7 @@ def test_a_failed_job_continues_with_other_sites_and_stays_failed_the_next_time(
     uid = job.raw["metadata"]["uid"]
     fail(job, kubelet, "DeadlineExceeded", "the job has run for 600 s (spec.activeDeadlineSeconds)")
     last = fedjob("status", "digits", "--wait", code=1).stderr
-    for said in (f"fedjob resume digits -n {namespace}", "--checkpoint", "Z, with its checkpoint"):
+    for said in (f"fedjob resume digits -n {namespace}", "--checkpoint", "Z; it cannot be resumed after that"):
         assert said in last
     assert (
         "spec.activeDeadlineSeconds is 600 and the job has run for 600 s" in fedjob("resume", "digits", code=3).stderr

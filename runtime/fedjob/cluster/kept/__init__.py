@@ -1,0 +1,1 @@
+"""The results that the hub keeps of deleted jobs."""
