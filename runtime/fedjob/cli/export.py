@@ -1,4 +1,4 @@
-"""`fedjob export`: a final model with its lineage and model card, to a directory, an OCI registry or MLflow."""
+"""`fedjob export`: a final model with its lineage and model card, to a directory, S3, an OCI registry or MLflow."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from .options import BestOption, Output, OutputOption
 if TYPE_CHECKING:
     from ..cluster.client import Connection
     from ..results.export.contents import Contents, Options
-    from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, Target
+    from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, S3Target, Target
 
 EXIT_CODES = (
-    "Exit codes: 0 success, 2 invalid run folder, target or option, 3 registry or cluster unreachable, or request "
+    "Exit codes: 0 success, 2 invalid run folder, target or option, 3 target or cluster unreachable, or request "
     "denied, 130 interrupted."
 )
 _EXIT_REGISTRY = 3
@@ -43,7 +43,9 @@ def export(
     target: Annotated[
         str,
         typer.Argument(
-            metavar="TARGET", help="`./DIRECTORY`, `oci://HOST/REPOSITORY:TAG` or `mlflow:NAME`.", show_default=False
+            metavar="TARGET",
+            help="`./DIRECTORY`, `s3://BUCKET/PREFIX`, `oci://HOST/REPOSITORY:TAG` or `mlflow:NAME`.",
+            show_default=False,
         ),
     ],
     plain_http: Annotated[bool, typer.Option("--plain-http", help="Reach the OCI registry without TLS.")] = False,
@@ -71,7 +73,7 @@ def export(
         bool, typer.Option("--raw", help="Export the job's tensors without loading the base model.")
     ] = False,
 ) -> None:
-    """Export a final model to a directory, an OCI registry or MLflow, and print its reference there.
+    """Export a final model to a directory, S3, an OCI registry or MLflow, and print its reference there.
 
     The model carries its lineage: job, images, rounds, sites and data versions. Its model card, README.md, adds the
     study, the evaluation and the privacy protections. The job's code and variables are not exported. The
@@ -84,7 +86,8 @@ def export(
     From a cluster, as a new version of a registered model: `fedjob export digits mlflow:digits -n team-a`
 
     An OCI registry gets the credentials of `docker login` or `oras login`. For MLflow, set `MLFLOW_TRACKING_URI` and
-    `MLFLOW_TRACKING_TOKEN`, or `MLFLOW_TRACKING_USERNAME` and `MLFLOW_TRACKING_PASSWORD`.
+    `MLFLOW_TRACKING_TOKEN`, or `MLFLOW_TRACKING_USERNAME` and `MLFLOW_TRACKING_PASSWORD`. For S3, set the
+    usual variables, such as `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_ENDPOINT_URL`.
     """
     from ..results.export.contents import Options
     from ..results.export.target import DirectoryTarget, parse_target
@@ -174,18 +177,20 @@ def _export(
 
 def _upload_to(target: Target, *, plain_http: bool, keep_card: bool) -> Upload:
     """Load the target's library and settings, so that a missing one shows before a long download."""
-    from ..results.export.target import DirectoryTarget, OciTarget
+    from ..results.export.target import DirectoryTarget, MlflowTarget, OciTarget, S3Target
 
     try:
         if isinstance(target, OciTarget):
             return _to_oci(target, "http" if plain_http else "https", keep_card=keep_card)
         if plain_http:
-            refuse("--plain-http: only for oci:// targets; for MLflow, MLFLOW_TRACKING_URI sets the scheme")
+            refuse("--plain-http: only for oci:// targets; MLFLOW_TRACKING_URI and AWS_ENDPOINT_URL name their scheme")
         if isinstance(target, DirectoryTarget):
             return _to_directory(target, keep_card=keep_card)
+        if isinstance(target, S3Target):
+            return _to_s3(target, keep_card=keep_card)
         return _to_mlflow(target, keep_card=keep_card)
     except ModuleNotFoundError as e:
-        extra = "oci" if isinstance(target, OciTarget) else "mlflow"
+        extra = {OciTarget: "oci", S3Target: "s3", MlflowTarget: "mlflow"}[type(target)]
         refuse(f"this target needs the package {e.name}: pip install 'fedjob[{extra}]'")
 
 
@@ -195,6 +200,19 @@ def _to_directory(target: DirectoryTarget, *, keep_card: bool) -> Upload:
     def upload(contents: Contents, card: bytes | None) -> str:
         directory.write(Path(target.path), contents, card, keep_card=keep_card)
         return str(Path(target.path))
+
+    return upload
+
+
+def _to_s3(target: S3Target, *, keep_card: bool) -> Upload:
+    from ..results.export import s3
+
+    bucket = s3.Bucket(target)
+
+    def upload(contents: Contents, card: bytes | None) -> str:
+        with bar("uploading") as tell:
+            s3.write(bucket, contents, card, tell, keep_card=keep_card)
+        return target.url
 
     return upload
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from ...base.text.sanitize import cut
 from ...errors import ConfigError
 
 # Names and tags: OCI distribution specification 1.1, "Pulling manifests".
@@ -12,6 +13,8 @@ _COMPONENT = r"[a-z0-9]+(?:(?:\.|__?|-+)[a-z0-9]+)*"
 _HOST = r"(?:[A-Za-z0-9-]+(?:\.[A-Za-z0-9-]+)*|\[[0-9a-f:]+\])(?::\d{1,5})?"
 _OCI = re.compile(rf"oci://({_HOST})/({_COMPONENT}(?:/{_COMPONENT})*):(\w[\w.-]{{0,127}})", re.ASCII)
 _MLFLOW = re.compile(r"mlflow:(\w[\w .-]{0,255})")
+_S3 = re.compile(r"s3://([A-Za-z0-9][\w.-]{1,253}[A-Za-z0-9])(?:/(.*))?", re.ASCII | re.DOTALL)
+_PREFIX_BYTES = 768  # of the 1,024 of a key
 # The names of Docker Hub. `docker login` uses the first, and the second serves the API.
 _DOCKER_HUB = ("docker.io", "registry-1.docker.io", "index.docker.io", "registry.hub.docker.com")
 
@@ -43,13 +46,30 @@ class MlflowTarget:
 
 
 @dataclass(frozen=True)
+class S3Target:
+    """A prefix in a bucket of S3. prefix: without a slash at either end; "" for the whole bucket."""
+
+    bucket: str
+    prefix: str
+
+    @property
+    def url(self) -> str:
+        """The target as users write it."""
+        return f"s3://{self.bucket}/{self.prefix}".removesuffix("/")
+
+    def key(self, name: str) -> str:
+        """Return the key of a file of the export."""
+        return f"{self.prefix}/{name}" if self.prefix else name
+
+
+@dataclass(frozen=True)
 class DirectoryTarget:
     """A directory on this machine."""
 
     path: str
 
 
-Target = OciTarget | MlflowTarget | DirectoryTarget
+Target = OciTarget | MlflowTarget | S3Target | DirectoryTarget
 
 
 def parse_target(text: str) -> Target:
@@ -62,12 +82,24 @@ def parse_target(text: str) -> Target:
         return OciTarget(host, f"library/{repository}" if official else repository, tag)
     if found := _MLFLOW.fullmatch(text):
         return MlflowTarget(found[1])
+    if found := _S3.fullmatch(text):
+        return S3Target(found[1], _check_prefix((found[2] or "").removesuffix("/")))
     if "@" in text:  # not repeated, as it may contain a password
         raise ConfigError('the target contains "@", expected no digest, alias or credentials in it; see --help')
     raise ConfigError(
-        f"{text}: expected oci://HOST/REPOSITORY:TAG with a repository in lower case, "
+        f"{text}: expected oci://HOST/REPOSITORY:TAG with a repository in lower case, s3://BUCKET/PREFIX, "
         'mlflow:NAME with letters, digits, ".", "_" and "-", or a directory that starts with "./" or "/"'
     )
+
+
+def _check_prefix(prefix: str) -> str:
+    is_plain = not {"", ".", ".."} & set(prefix.split("/")) and prefix.isprintable()
+    if prefix and not (is_plain and len(prefix.encode()) <= _PREFIX_BYTES):
+        raise ConfigError(
+            f"the prefix {cut(prefix, 100)!r} is invalid, expected at most {_PREFIX_BYTES} bytes of printable text "
+            'without "//", "." or ".." as a part'
+        )
+    return prefix
 
 
 def _is_docker_hub(host: str) -> bool:
