@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from fedjob.api.v1alpha1.reasons import REMOVED
+from fedjob.telemetry.conditions import ROUND_OVERDUE
 
 from . import standing
 from .observed import Raw, moment
@@ -20,7 +21,11 @@ _SERVER_IS_FINE = frozenset({"Ready", "NoSiteYet"})  # reasons of the condition 
 
 @dataclass(frozen=True)
 class Wait:
-    """A job's wait. sites: the reason of each that it waits for; may be empty if it waits for room at its sites."""
+    """A job's wait.
+
+    sites: the reason of each that it waits for; may be empty if it waits for room at its sites.
+    since: None for a round that has passed its deadline.
+    """
 
     sites: Mapping[str, str]
     since: datetime | None
@@ -38,15 +43,18 @@ def find_wait(job: Raw) -> Wait | None:
     evaluators = {site["name"] for site in job["spec"].get("sites") or () if site.get("evaluateOnly")}
     entries = [entry for entry in status.get("sites") or () if "state" in entry]
 
+    if outage := status.get("outage"):  # it outlasts the retries of a script, during which the site is connected
+        sites = {each["name"]: _explain(each) for each in entries if each["name"] in outage["sites"]}
+        return Wait(sites, moment(outage["startTime"]))
     if reasons.get("QuorumReached") == "WaitingForSites":
         since = moment(conditions["QuorumReached"].get("lastTransitionTime"))
         sites = {each["name"]: _explain(each) for each in entries if each["name"] not in evaluators and _is_away(each)}
         lacks_room = conditions.get(standing.CONDITION, {}).get("status") == "False"
         return Wait(sites, since) if sites or lacks_room else None
-    if reasons.get("Progressing") == "RoundOverdue":
-        since = moment(conditions["Progressing"].get("lastTransitionTime"))
-        sites = {each["name"]: "RoundOverdue" for each in entries if each.get("training") in _WORKING}
-        return Wait(sites, since) if sites else None
+    reported = (status.get("progress") or {}).get("conditions") or ()
+    if any(each["type"] == ROUND_OVERDUE for each in reported):
+        sites = {each["name"]: ROUND_OVERDUE for each in entries if each.get("training") in _WORKING}
+        return Wait(sites, None) if sites else None
     return None
 
 

@@ -63,7 +63,7 @@ def _describe_end(job: Raw, now: datetime) -> tuple[str, str] | None:
 def _describe_wait(job: Raw, now: datetime) -> tuple[str, str] | None:
     """Return the mark and the text of a long wait. Those of one round share a mark, as a site may come and go."""
     wait = find_wait(job)
-    if wait is None or now - (wait.since or now) < _SHORTEST_WAIT:
+    if wait is None or (wait.since is not None and now - wait.since < _SHORTEST_WAIT):
         return None
     status = job["status"]
     has_begun = moment(status.get("runningTime")) is not None

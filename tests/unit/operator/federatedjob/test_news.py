@@ -15,6 +15,8 @@ TRAINS = {"name": "a", "state": "Running", "reason": "Running", "training": "Tra
 RESTS = {"name": "a", "state": "Accepted", "training": "Training"}
 CRASHES = {"name": "b", "state": "Starting", "reason": "RestartBudgetExhausted", "message": PRIVATE}
 LOST = {"name": "b", "state": "Running", "reason": "Running", "training": "Lost"}
+OVERDUE = {"progress": {"conditions": [{"type": "RoundOverdue"}]}}
+OUTAGE = {"outage": {"sites": ["b"], "startTime": stamp(THEN)}}
 
 
 def job(*sites, status=(), name="j", **reasons):
@@ -33,7 +35,8 @@ def job(*sites, status=(), name="j", **reasons):
     [
         (job(TRAINS, LOST), {"b": "NotConnected"}),
         (job(RESTS, CRASHES, ServerReady="NoSiteYet"), {"b": "RestartBudgetExhausted"}),
-        (job(TRAINS, QuorumReached="Reached", Progressing="RoundOverdue"), {"a": "RoundOverdue"}),
+        (job(TRAINS, CRASHES, status=OUTAGE, QuorumReached="Reached"), {"b": "RestartBudgetExhausted"}),
+        (job(TRAINS, status=OVERDUE, QuorumReached="Reached"), {"a": "RoundOverdue"}),
         (job(RESTS, ServerReady="NoSiteYet", SitesAvailable="WaitingForSite"), {}),
     ],
 )
@@ -65,6 +68,10 @@ def test_a_long_wait_is_announced_once_in_each_round():
     assert news.text == "waits for `b (RestartBudgetExhausted)`"
     assert find_news(in_round(3, announced=news.mark), LATER) is None
     assert find_news(in_round(4, announced=news.mark), LATER) is not None
+
+
+def test_a_round_past_its_deadline_is_announced_at_once():
+    assert find_news(job(TRAINS, status=OVERDUE, QuorumReached="Reached"), THEN).text == "waits for `a (RoundOverdue)`"
 
 
 def test_each_recent_end_is_announced_once_and_quotes_no_message():
