@@ -27,4 +27,5 @@ CLIENT_OPTIONS = [
     # with the connection: this much, what the server has read ahead, what gRPC has queued, and a part of a chunk.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", (WINDOW_CHUNKS - 8) * CHUNK_BYTES),
+    ("grpc.http2.max_frame_size", CHUNK_BYTES),  # without those pings it stays at 16 KiB, which costs CPU time
 ]
