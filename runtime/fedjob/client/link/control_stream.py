@@ -59,6 +59,7 @@ class ControlStream:
     The lock of `changes` guards the attributes. All threads that wait on it wake when a call connects or ends.
 
     number: Number of the newest call, from 1.
+    connections: Number of calls on which the server has answered.
     end: The server's last message, once it has arrived.
     failure: The error that stopped the stream for good.
     is_closing: Whether this process is leaving the job. The stream may still be connected, to send what is queued.
@@ -84,6 +85,7 @@ class ControlStream:
         """
         self.state = State.CONNECTING
         self.number = 0
+        self.connections = 0
         self.end: wire.End | None = None
         self.failure: FedJobError | None = None
         self.is_closing = False
@@ -97,7 +99,6 @@ class ControlStream:
         self._outbox: _Outbox = queue.SimpleQueue()
         self._disconnected_at = time.monotonic()
         self._heartbeat_at = time.monotonic()
-        self._has_connected = False
         self._logged_cause = ""  # of the current outage
         self._is_failure_raised = False
         self._thread = threading.Thread(target=self._run, name="fedjob-control", daemon=True)
@@ -229,7 +230,7 @@ class ControlStream:
 
     def _open_call(self, outbox: _Outbox) -> Iterator[wire.Downward]:
         """Return the server's events on a new call, which sends those of the outbox. Raises TransportError."""
-        if not self._has_connected and not self._endpoint.proxy:
+        if not self.connections and not self._endpoint.proxy:
             # Resolve the name first, since a channel that finds no address is slow to retry.
             why = tls.look_up(self._endpoint.address, self._log_outage)
             if why:
@@ -256,7 +257,7 @@ class ControlStream:
 
     def _mark_connected(self) -> None:
         self.state = State.CONNECTED
-        self._has_connected = True
+        self.connections += 1
         self._logged_cause = ""
         self._on_connect()
         self._changes.notify_all()

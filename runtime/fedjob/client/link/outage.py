@@ -25,6 +25,7 @@ class Outage:
     def __init__(self, stream: ControlStream, changes: Changes) -> None:
         self._stream = stream
         self._changes = changes
+        self._connections = stream.connections
         self.end()
 
     def end(self) -> None:
@@ -53,11 +54,15 @@ class Outage:
                 raise stream.explain_lost_server(error) from error
             log.info("transfer interrupted (%s); resuming", error)
             self._changes.wait_for(lambda: stream.end or stream.failure, with_jitter(self._backoff_seconds))
-            if stream.is_connected:
-                self._count_retry(error)
+            self._count_retry(error)
         self._backoff_seconds = min(self._backoff_seconds * 2, MAX_BACKOFF_SECONDS)
 
     def _count_retry(self, error: TransportError) -> None:
+        """Count a retry if the server has answered since the last one. A cut may have ended the control stream too."""
+        has_reconnected = self._stream.connections != self._connections
+        self._connections = self._stream.connections
+        if not (self._stream.is_connected or has_reconnected):
+            return
         self._retries += 1
         if self._retries == FRUITLESS_ATTEMPTS:
             log.warning("a transfer is stuck (%s): %s", error, NO_WHOLE_CHUNK)
