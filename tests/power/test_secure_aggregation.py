@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from fedjob import testing
-from fedjob.api import Exchange, FedAvg
+from fedjob.api import Acceptance, Exchange, FedAvg
 from fedjob.base.files import make_folder
 from fedjob.local.simulation.network import Network
 from fedjob.local.simulation.script import answering, run_script
@@ -48,7 +48,8 @@ def run(power, folder, cut, kept):
     """Run a job whose server loses power before a change. One site never returns, so another roster would be made."""
     make_folder(folder)
     model = {"w": masking.update("z", 0) * 0}
-    config = testing._server_config(folder, FedAvg(rounds=2), model, SITES, (), Exchange(), masking.MASKS)
+    workflow, accept = FedAvg(rounds=2, quorum=3), [Acceptance(reason="ParticipantsChanged")]
+    config = testing._server_config(folder, workflow, model, SITES, (), Exchange(), masking.MASKS, accept=accept)
     sites = [testing._site_config(config, site) for site in SITES]
     config = config.model_copy(update={"run": power.folder, "state": power.folder})
     power.new()

@@ -96,7 +96,7 @@ def both(host: Any, aggregator: Any, until: Any) -> Callable[..., tuple[Any, Any
 
 
 def test_law_sums_in_order_give_the_bytes_and_the_records_of_a_single_server(both: Any) -> None:
-    workflow = {"rounds": 3, "clientsPerRound": 6, "options": {"evaluate": True}}
+    workflow = {"rounds": 3, "clientsPerRound": 6, "quorum": 4, "options": {"evaluate": True}}
     flat, tree = both("InOrder", workflow=workflow, model={"exchange": {"params": "Diff", "dtype": "F32"}})
     assert tree.model == flat.model
     assert told(tree) == told(flat)

@@ -98,7 +98,7 @@ def test_statistics_need_one_call_and_no_model(new_job: Callable[..., Job]) -> N
 
 
 def test_a_site_that_agreed_to_fedavg_does_not_submit_its_own_model(host: Any) -> None:
-    hosted = host("a", workflow={"type": "CrossSiteEvaluation", "rounds": 0})
+    hosted = host("a", workflow={"type": "CrossSiteEvaluation", "rounds": 0, "quorum": 1})
     file, tasks = hosted.run.keys / "a.json", []
     file.write_text(file.read_text().replace("CrossSiteEvaluation", "FedAvg"))
     with Client({"w": np.zeros(2)}, config_file=str(file)) as client:

@@ -136,7 +136,8 @@ class RoundLoop:
 
 def _require_every_site(run: JobRun) -> None:
     """Raise JobFailed if the job needs every site, and one has skipped all of its rounds."""
-    if not run.spec.needs_every_site:
+    limits = run.coordinator.limits
+    if not (limits.needs_every_site and limits.allows_skips):
         return
     rounds = run.progress.completed_rounds
     idle = [

@@ -159,6 +159,7 @@ def test_a_site_that_restarts_during_the_fit_changes_nothing(privacy):
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_that_is_lost_during_the_fit_is_left_out_of_all_of_it():
     tables, options = hospitals("Logistic"), describe_model("Logistic", siteEffects=True)
     faults = Faults(crashes={run(tables, options).calls // 2: Crash("a", away_seconds=1e6)})

@@ -79,6 +79,7 @@ def test_a_kill_of_the_server_or_a_site_changes_nothing(privacy, few):
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_that_is_lost_within_a_tree_is_left_out_of_all_of_it():
     without, _ = run({site: SITES[site] for site in "ab"}, rounds=1)
     result, _ = run(SITES, rounds=1, faults=within_tree(0, Crash("c", away_seconds=1e6)))
@@ -146,6 +147,7 @@ def test_under_masks_changed_rows_fail_the_job(keeps_files):
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_whose_answer_is_no_histogram_is_left_out(monkeypatch):
     def histograms(rows, *request, real=Rows.histograms):
         found = real(rows, *request)

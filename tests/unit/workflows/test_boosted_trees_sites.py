@@ -212,12 +212,14 @@ def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
     [lambda own: own.age % 18, lambda own: own.age.mask(own.index % 10 == 0, 120), lambda own: 50 + own.age / 100],
     ids=["all outside", "one value outside", "within one bin"],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_late_site_whose_values_the_bins_cannot_tell_apart_fails_the_job(arriving_late, age):
     with pytest.raises(fedjob.JobFailed, match="the bins of 'age' were found without the rows of d,"):
         arriving_late(changed(patients(9), age=age))
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
     own = patients(9)
     own = {"features": own["features"].assign(creatinine=own["features"].creatinine * 88.4), "labels": ~own["labels"]}

@@ -96,6 +96,7 @@ def test_law_a_clip_bounds_what_leaves_and_what_it_cuts_never_follows() -> None:
         ("WrongShape", {"params": {"v": START["w"]}, "params_type": ParamsType.DIFF}),
     ],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_law_a_refused_update_leaves_the_residual_as_it_was(reason: str, change: dict[str, Any]) -> None:
     clients, fedavg = pushing(*STEPS[:3]), workflow("FedAvg", 3)
 

@@ -336,6 +336,7 @@ def declines(reason: str) -> testing.Client:
         (bottom("b"), Faults(crashes={0: Crash("b", 1e9)}), "PeerLost", 0),
     ],
 )
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_bottom_that_fails_leaves_no_trace(script: testing.Client, faults: Faults, reason: str, tries: int) -> None:
     result = run(faults, scripts={"b": script}, batchTimeoutSeconds=20)
     assert bits(result.params) == bits(in_one_place("a", "a"))
@@ -343,6 +344,18 @@ def test_a_bottom_that_fails_leaves_no_trace(script: testing.Client, faults: Fau
 
 
 @pytest.mark.integration
+def test_by_default_a_bottom_may_skip_a_round_and_its_outages_change_nothing() -> None:
+    def skips_once(model):
+        return declines("no data")(model) if model.current_round == 1 else bottom("b")(model)
+
+    assert [[each.site for each in record.missing] for record in run(scripts={"b": skips_once}).history] == [[], ["b"]]
+    calm = run()
+    crashes = {step: Crash("b", 400.0) for step in range(20, calm.calls, calm.calls // 3)}
+    assert run(Faults(crashes=crashes)).file == calm.file
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_bottom_cannot_blame_another_site(monkeypatch: pytest.MonkeyPatch) -> None:
     submit = testing.Site.submit
 

@@ -69,9 +69,10 @@ def check_quorum(
     peers: ServerPeers, t: int, counted: Collection[str], refused: Mapping[str, Absence], quorum: int
 ) -> None:
     """Raise JobFailed if too few updates are left in round t, or that of a needed site is refused."""
-    if len(counted) < quorum or peers.needed & refused.keys():
+    lacking = {site for site, why in refused.items() if site in (peers.required if why.is_skip else peers.needed)}
+    if len(counted) < quorum or lacking:
         why = grouped((site, refused[site]) for site in sorted(refused))
-        needed = max(quorum, len(counted) + len(peers.needed & refused.keys()))
+        needed = max(quorum, len(counted) + len(lacking))
         raise JobFailed("QuorumNotMet", f"round {t + 1}: {needed} valid updates needed, got {len(counted)} ({why})")
 
 
