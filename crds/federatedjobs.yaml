@@ -2031,7 +2031,7 @@ spec:
                 x-kubernetes-list-type: atomic
               tracking:
                 description: 'Experiment trackers that receive the job''s metrics, each type once. A tracker''s failure never delays or fails
-                  the job. On a cluster, a change applies from the server''s next start. Default: none.'
+                  the job. On a cluster, a change restarts the server. Default: none.'
                 type: array
                 maxItems: 3
                 items:

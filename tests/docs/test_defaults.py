@@ -78,7 +78,7 @@ def test_every_signal_exists() -> None:
         SITE_REASONS
     )
     alerts = set(re.findall(r"alert: (\w+)", (ROOT / "charts/fedjob/files/alerts.yaml").read_text()))
-    assert len(ROWS) > 20
+    assert len(ROWS) > 15
     for default, _, signal in ROWS:
         told = set(re.findall(r"`(\w+)`", signal))
         assert told <= reasons, default

@@ -38,7 +38,7 @@ def test_c_colluders_among_n_need_2t_above_n_plus_c_and_c_plus_2_sites() -> None
 
 @pytest.mark.parametrize(
     ("sites", "workflow", "colluding", "quorum"),
-    [(3, {}, 1, 3), (5, {}, 1, 4), (5, {"quorum": 4}, 1, 4), (5, {"quorum": 3}, 0, 3), (40, {"clientsPerRound": 9}, 1, 6)],
+    [(3, {}, 1, 3), (5, {}, 1, 4), (5, {"quorum": 4}, 1, 4), (5, {"quorum": 3}, 0, 3), (40, {"clientsPerRound": 9, "rounds": 1}, 1, 6)],
 )  # fmt: skip
 def test_masks_withstand_one_colluder_unless_the_quorum_is_too_low(
     sites: int, workflow: Any, colluding: int, quorum: int

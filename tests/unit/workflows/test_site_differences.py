@@ -297,6 +297,7 @@ def test_sites_with_one_class_each_raise_no_alarm_but_another_unit_still_does():
     assert (found.column, found.sites) == ("petal length (cm)", ("s1",))
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_site_below_its_minimum_count_is_not_compared():
     columns = draw("age", (400, 400, 9))
     result = statistics({site: {"x": own * (12 if site == "s2" else 1)} for site, own in columns.items()})

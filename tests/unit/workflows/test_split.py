@@ -350,7 +350,7 @@ def test_by_default_a_bottom_may_skip_a_round_and_its_outages_change_nothing() -
 
     assert [[each.site for each in record.missing] for record in run(scripts={"b": skips_once}).history] == [[], ["b"]]
     calm = run()
-    crashes = {step: Crash("b", 400.0) for step in range(20, calm.calls, calm.calls // 3)}
+    crashes = {step: Crash("b", 30.0) for step in range(20, calm.calls, calm.calls // 12)}
     assert run(Faults(crashes=crashes)).file == calm.file
 
 
@@ -376,7 +376,10 @@ def test_a_bottom_cannot_blame_another_site(monkeypatch: pytest.MonkeyPatch) -> 
         ({"scripts": {"b": declines("no data")}, "common": {"quorum": 3}}, "round 1: 3 valid updates .* no data"),
         ({"scripts": {"a": declines("no"), "b": declines("no")}, "common": {"quorum": 1}}, "2 valid updates"),
         ({"scripts": {"top": lambda model: FLModel(params=model.params)}}, "Met: round 1 needs the top .* serve all"),
-        ({"faults": Faults(slow={"top": 50}), "common": {"roundTimeoutSeconds": 20}}, "roundTimeoutSeconds"),
+        (
+            {"faults": Faults(slow={"top": 50}), "common": {"roundTimeoutSeconds": 20, "quorum": 2}},
+            "roundTimeoutSeconds",
+        ),
         ({"faults": Faults(unreachable=frozenset(["top"])), "peers": "Direct"}, "peers is Direct"),
         ({"topTensors": ["head.*"]}, "NoInitialModel.* matches no tensor"),
         ({"topTensors": ["*"]}, "selects 2 of 2"),

@@ -781,7 +781,7 @@ class JobSpec(Part):
         strict=False,
         max_length=3,
         description="Experiment trackers that receive the job's metrics, each type once. A tracker's failure never "
-        "delays or fails the job. On a cluster, a change applies from the server's next start. Default: none.",
+        "delays or fails the job. On a cluster, a change restarts the server. Default: none.",
     )
     tracked_parameters: tuple[ParameterPath, ...] | None = Field(
         default=None,

@@ -32,7 +32,6 @@ INTERRUPTED = "Interrupted"
 BAD_BATCH = "BadBatch"
 _TEMPORARY = (INTERRUPTED, leader.LOST, "PeerLost")
 _TRIES = 5  # terms that one site may interrupt before it is left out of the round
-_TRIES_OF_NEEDED = 100  # more than the restarts of a day, since leaving such a site out fails the job
 _LATE = Absence("DeadlineExceeded", "the round took longer than spec.workflow.roundTimeoutSeconds")
 _ABSENT = Absence("PeerLost", "the site did not answer the roll call")
 
@@ -70,8 +69,8 @@ class Term:
 
 def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Term], T]) -> T:
     """Return what `work` makes of the first term of round t that is not aborted. Raises JobFailed."""
-    top, number, failures, left_out = w.options.top, 0, Counter[str](), dict[str, Absence]()
-    tries = _TRIES_OF_NEEDED if peers.needed.issuperset(peers.clients) else _TRIES
+    top, number, failures, left_out = w.options.top, 0, Counter[tuple[str, str]](), dict[str, Absence]()
+    needs_every_site = peers.needed.issuperset(peers.clients)
     while True:  # each term counts against a site, or leaves one out
         processes = _roll_call(peers, w, t, left_out)
         term = Term(peers.team(), kind, t, number, sorted(processes.keys() - {top}), processes)
@@ -82,8 +81,10 @@ def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Te
             causes = dict(_cause(term, top, *each) for each in term.team.close().items()) | dict(e.refused)
         term.team.discard(causes, Absence(INTERRUPTED, "the round starts again"))
         for site, why in (causes or {top: _LATE}).items():
-            failures[site] += 1
-            if why.reason not in _TEMPORARY or failures[site] == tries:
+            # If the job cannot do without the site, each process has its own tries. The failure policy bounds restarts.
+            culprit = site, processes.get(site, "") if needs_every_site else ""
+            failures[culprit] += 1
+            if why.reason not in _TEMPORARY or failures[culprit] == _TRIES:
                 left_out[site] = why
         number += 1
 

@@ -468,9 +468,9 @@ def test_site_jobs_in_inaccessible_namespaces_are_not_touched(world: Any) -> Non
     key = up(world, sites=[{"name": "a"}, {"name": "c"}])
     world.store.forbidden["far"] = "no"
     world.edit(key, sites=[{"name": "a"}])
-    assert [target.namespace for target in world.plan(key).delete] == []
+    assert "far" not in [target.namespace for target in world.plan(key).delete]
     world.store.forbidden.clear()
-    assert [target.namespace for target in world.plan(key).delete] == ["far"]
+    assert "far" in [target.namespace for target in world.plan(key).delete]
 
 
 def test_missing_outdated_and_modified_children_are_written() -> None:

@@ -164,7 +164,7 @@ def test_a_destination_that_is_withdrawn_is_closed_to_a_running_job(world):
     assert (opened(world, key), said(world, key)[1]) == ([], "NoDestination")
 
 
-def test_a_tracker_that_is_added_or_corrected_starts_with_the_next_server(world):
+def test_a_tracker_that_is_added_or_corrected_starts_at_once(world):
     offer(world, destination("ours", 1), destination("shared", 3, "*"))
     key = world.submit()
     world.up(key)
@@ -174,9 +174,9 @@ def test_a_tracker_that_is_added_or_corrected_starts_with_the_next_server(world)
     assert said(world, key)[2] == "spec.tracking[0].destination: not set, expected one of ours, shared"
     world.edit(key, tracking=[{"type": "MLflow", "destination": "shared"}])
     world.settle()
-    assert (said(world, key)[1], world.status(key)["server"]["run"]) == ("SidecarMissing", 1)
-    world.end_pod(world.pods(SERVER)[0], 137)
-    world.next_run(timedelta(minutes=1))
+    world.orphans_die()
+    world.up(key)
+    assert world.status(key)["server"]["run"] == 1
     assert (pod_spec(world)["initContainers"][-1]["name"], opened(world, key)) == (names.TRACKER, [rule(3)])
 
 
