@@ -10,6 +10,7 @@ from typing import Literal
 from ..api import FederatedJob, JobSpec, Workflow
 from ..api.defects import includes
 from ..api.v1alpha1.privacy import collusion
+from ..api.v1alpha1.traits import Model
 from . import added_rounds
 from .changed_fields import Versions, show_value
 
@@ -106,7 +107,8 @@ def repeated(found: Sequence[Change], spec: JobSpec, *, failed: bool) -> Repeats
         return "AllRounds"
     traits = spec.workflow.traits
     # Asynchronous tasks outlive their rounds, and the journal of a peer workflow names files that sites may have lost.
-    whole = failed and (traits.is_asynchronous or traits.models_stay_at_sites)
+    # With a model for each site, the task that has failed need not be the last one.
+    whole = failed and (traits.is_asynchronous or traits.models_stay_at_sites or traits.model is Model.PER_SITE)
     describes_data = not traits.starts_from_model  # which may have been corrected since
     if whole or describes_data or any(change.repeats for change in found):
         return "OpenRound"

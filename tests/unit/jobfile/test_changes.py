@@ -49,9 +49,10 @@ def test_trees_refuse_changes_without_and_with_masks(old, new, refused):
         assert any(change.refused for change in changes(loads(text), loads(text.replace(old, new)), 2)) == expected
 
 
-def test_resumed_trees_ask_for_the_columns_again():
-    trees = loads(JOB.replace("rounds: 4", "type: BoostedTrees, rounds: 4"))
-    assert repeated([], trees.spec, failed=True) == "OpenRound"
+@pytest.mark.parametrize("kind", ["BoostedTrees", "Alone"])
+def test_some_workflows_repeat_the_whole_round_that_has_failed(kind):
+    job = loads(JOB.replace("rounds: 4", f"type: {kind}, rounds: 4"))
+    assert repeated([], job.spec, failed=True) == "OpenRound"
 
 
 def test_more_rounds_say_how_many_are_left() -> None:
