@@ -177,6 +177,10 @@ class ServerPeers(Peers, Protocol):
         """Sites without whose update a round does not count."""
 
     @property
+    def needs_every_site(self) -> bool:
+        """Whether the job has the default quorum, with which a round needs every site that it asks."""
+
+    @property
     def needed(self) -> frozenset[str]:
         """Sites that a workflow must not leave out of a round unless they skip it: by default all, else `required`."""
 

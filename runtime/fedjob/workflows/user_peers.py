@@ -31,6 +31,7 @@ class UserPeers:
         self.describe, self.warn, self.missing, self.refuse = peers.describe, peers.warn, peers.missing, peers.refuse
         self.team, self.cancel_in_flight, self.clip = peers.team, peers.cancel_in_flight, peers.clip
         self.require_accepted = peers.require_accepted
+        self.needs_every_site = peers.needs_every_site
         self.needed = peers.needed
         self._model: Tree | None = None
         self.layouts: list[Layout] = []  # of the params that sites have returned in this round

@@ -136,6 +136,11 @@ class Coordinator:
         return self._sites.training
 
     @property
+    def needs_every_site(self) -> bool:
+        """See `ServerPeers.needs_every_site`."""
+        return self.limits.needs_every_site
+
+    @property
     def needed(self) -> frozenset[str]:
         """See `ServerPeers.needed`."""
         return frozenset(self.clients) if self.limits.needs_every_site else self.required

@@ -88,8 +88,10 @@ def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> Stat
 
 
 def _require_values(peers: ServerPeers, s: State, o: StatisticsOptions) -> None:
-    """Raise JobFailed if a site that the job needs has too few values for any figure."""
-    if empty := sorted(site for site in peers.needed & s.moments.keys() if not _has_values(s, site, o)):
+    """Raise JobFailed if the job needs every site, and one has too few values for any figure."""
+    if not peers.needs_every_site:
+        return
+    if empty := sorted(site for site in s.moments if not _has_values(s, site, o)):
         why = "too few values for any figure (spec.workflow.options.minCount)"
         raise JobFailed("QuorumNotMet", f"{names_text(empty)}: {why}; {ALL_SITES_HINT}")
 

@@ -159,7 +159,7 @@ class Cohort:
 
     def report_empty_sites(self, message: str) -> None:
         """Warn of sites without rows, whose names masks hide. Raises JobFailed instead if the job needs every site."""
-        if self._peers.needed.issuperset(self.sites):
+        if self._peers.needs_every_site:
             remedy = "to do without their rows, set spec.failurePolicy.defaultQuorum to Majority"
             raise JobFailed("QuorumNotMet", f"{message}; {remedy}")
         self._peers.warn("PartialStatistics", message)

@@ -70,7 +70,6 @@ class Term:
 def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Term], T]) -> T:
     """Return what `work` makes of the first term of round t that is not aborted. Raises JobFailed."""
     top, number, failures, left_out = w.options.top, 0, Counter[tuple[str, str]](), dict[str, Absence]()
-    needs_every_site = peers.needed.issuperset(peers.clients)
     while True:  # each term counts against a site, or leaves one out
         processes = _roll_call(peers, w, t, left_out)
         term = Term(peers.team(), kind, t, number, sorted(processes.keys() - {top}), processes)
@@ -82,7 +81,7 @@ def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Te
         term.team.discard(causes, Absence(INTERRUPTED, "the round starts again"))
         for site, why in (causes or {top: _LATE}).items():
             # If the job cannot do without the site, each process has its own tries. The failure policy bounds restarts.
-            culprit = site, processes.get(site, "") if needs_every_site else ""
+            culprit = site, processes.get(site, "") if peers.needs_every_site else ""
             failures[culprit] += 1
             if why.reason not in _TEMPORARY or failures[culprit] == _TRIES:
                 left_out[site] = why
