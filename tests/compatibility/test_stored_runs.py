@@ -152,7 +152,7 @@ def resume_beside_an_undisturbed_run(job, stored):
     """Resume the run in the directory `stored`. Return its run directory, and that of a new run of the same job."""
     fedjob(ROOT, stored, "run", job, "--resume")
     undisturbed = shutil.copytree(JOBS, stored.with_name("undisturbed"))
-    fedjob(ROOT, undisturbed, "run", job)
+    fedjob(ROOT, undisturbed, "run", job, "--set", "failurePolicy.defaultQuorum=Majority")  # as the stored run has
     return stored / RUN, undisturbed / RUN
 
 

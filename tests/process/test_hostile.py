@@ -85,6 +85,14 @@ def call(channel: Any, method: str) -> Any:
     return channel.stream_stream(f"/fedjob.v1.Federation/{method}", None, None)()
 
 
+async def read_to_end(call: Any) -> tuple[Any, str]:
+    """Return a call's code and details, which gRPC delivers only after the heartbeats before them."""
+    with contextlib.suppress(grpc.RpcError):
+        while await call.read() is not grpc.aio.EOF:
+            pass
+    return await call.code(), await call.details()
+
+
 def descriptors(hosted: Hosted) -> int:
     count = len(proc.descriptors(hosted.popen.pid))
     assert count, "the server has exited"
@@ -107,7 +115,7 @@ def test_calls_that_say_nothing_end_and_their_number_is_bounded(limited: Callabl
     async def flood() -> list[tuple[Any, str]]:
         with aio(hosted, "mallory") as one, aio(hosted, "mallory") as other:
             calls = [call(channel, method) for channel in (one, other) for _ in range(limits.OPEN_CALLS.value)]
-            ends = [(await c.code(), await c.details()) for c in calls]
+            ends = [await read_to_end(c) for c in calls]
             await one.close()
             await other.close()
             return ends
@@ -208,7 +216,7 @@ def test_what_is_no_message_of_ours_ends_its_call_with_a_reason_and_no_traceback
         with aio(hosted, "mallory") as channel:
             this = call(channel, method)
             await this.write(message)
-            end = await this.code(), await this.details()
+            end = await read_to_end(this)
             await channel.close()
             return end
 
@@ -236,7 +244,7 @@ def test_an_upload_that_stalls_ends_and_gives_back_what_it_held(
             await this.write(wire.Frame(announce=announce).SerializeToString())
             await this.read()
             during.append(descriptors(hosted))
-            end = await this.code(), await this.details()
+            end = await read_to_end(this)
             await channel.close()
             return end
 

@@ -148,6 +148,7 @@ def test_a_site_that_joins_restarts_the_best_score_and_the_patience_despite_a_ki
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("_changing_participants")
 def test_secure_aggregation_has_the_same_rule():
     sites = {**dict.fromkeys("abc", towards(1)), "d": towards(9, present=range(3, 100))}
     result = testing.run(FedAvg(rounds=6, quorum=3, stop_when=PATIENT), START, sites, privacy=MASKS)
