@@ -21,7 +21,7 @@ from fedjob.telemetry.records import Contribution, FinalModel, PrivacyStatus, Pr
 from .. import names
 from ..controllers.federatedjob.delivery import has_begun
 from ..controllers.federatedjob.revocation import is_revoked
-from ..controllers.federatedjob.sites import WORKING
+from ..resources.awaited import WORKING
 from ..resources.observed import Raw, moment, stamp
 from ..resources.plan import Manifest
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -12,8 +12,8 @@ from fedjob.telemetry.conditions import ROUND_OVERDUE
 from . import standing
 from .observed import Raw, moment
 
-_WORKING = frozenset({"Downloading", "Training", "Uploading"})
-_CONNECTED = _WORKING | {"Waiting", "Answered", "Declined", "Refused"}
+WORKING = frozenset({"Downloading", "Training", "Uploading"})  # states in the server's report
+_CONNECTED = WORKING | {"Waiting", "Answered", "Declined", "Refused"}
 _DOES_NOT_HOLD_UP = frozenset({"Accepted", "Finished", REMOVED})  # states of a site
 _MAY_RUN = frozenset({"Admitted", "WaitingForDecisions"})  # reasons of the condition Admitted
 _SERVER_IS_FINE = frozenset({"Ready", "NoSiteYet"})  # reasons of the condition ServerReady
@@ -35,27 +35,42 @@ def find_wait(job: Raw) -> Wait | None:
     """Return the wait of a job that would run rounds if its sites were ready, else None."""
     status: Raw = job.get("status") or {}
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
-    reasons = {kind: each["reason"] for kind, each in conditions.items()}
-    if reasons.get("Admitted") not in _MAY_RUN or status.get("completionTime"):
+    if not _may_run_rounds(status, conditions):
         return None
-    if reasons["Admitted"] == "Admitted" and reasons.get("ServerReady") not in _SERVER_IS_FINE:
-        return None
-    evaluators = {site["name"] for site in job["spec"].get("sites") or () if site.get("evaluateOnly")}
     entries = [entry for entry in status.get("sites") or () if "state" in entry]
 
     if outage := status.get("outage"):  # it outlasts the retries of a script, during which the site is connected
         sites = {each["name"]: _explain(each) for each in entries if each["name"] in outage["sites"]}
         return Wait(sites, moment(outage["startTime"]))
-    if reasons.get("QuorumReached") == "WaitingForSites":
-        since = moment(conditions["QuorumReached"].get("lastTransitionTime"))
-        sites = {each["name"]: _explain(each) for each in entries if each["name"] not in evaluators and _is_away(each)}
-        lacks_room = conditions.get(standing.CONDITION, {}).get("status") == "False"
-        return Wait(sites, since) if sites or lacks_room else None
+    if conditions.get("QuorumReached", {}).get("reason") == "WaitingForSites":
+        return _find_wait_for_quorum(job, conditions, entries)
+    return _find_overdue_round(status, entries)
+
+
+def _may_run_rounds(status: Raw, conditions: Mapping[str, Raw]) -> bool:
+    """Return whether nothing but its sites holds a job back."""
+    admitted = conditions.get("Admitted", {}).get("reason")
+    if admitted not in _MAY_RUN or status.get("completionTime"):
+        return False
+    return admitted != "Admitted" or conditions.get("ServerReady", {}).get("reason") in _SERVER_IS_FINE
+
+
+def _find_wait_for_quorum(job: Raw, conditions: Mapping[str, Raw], entries: Sequence[Raw]) -> Wait | None:
+    """Return the wait for training sites that are away, or for room at the sites."""
+    evaluators = {site["name"] for site in job["spec"].get("sites") or () if site.get("evaluateOnly")}
+    sites = {each["name"]: _explain(each) for each in entries if each["name"] not in evaluators and _is_away(each)}
+    lacks_room = conditions.get(standing.CONDITION, {}).get("status") == "False"
+    since = moment(conditions["QuorumReached"].get("lastTransitionTime"))
+    return Wait(sites, since) if sites or lacks_room else None
+
+
+def _find_overdue_round(status: Raw, entries: Sequence[Raw]) -> Wait | None:
+    """Return the wait for sites that still work on a round after its deadline."""
     reported = (status.get("progress") or {}).get("conditions") or ()
-    if any(each["type"] == ROUND_OVERDUE for each in reported):
-        sites = {each["name"]: ROUND_OVERDUE for each in entries if each.get("training") in _WORKING}
-        return Wait(sites, None) if sites else None
-    return None
+    if not any(each["type"] == ROUND_OVERDUE for each in reported):
+        return None
+    sites = {each["name"]: ROUND_OVERDUE for each in entries if each.get("training") in WORKING}
+    return Wait(sites, None) if sites else None
 
 
 def _is_away(entry: Raw) -> bool:

@@ -10,6 +10,7 @@ from fedjob.api import FederatedJob, JobSpec
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.jobfile import defaults
 
+from ...resources.awaited import WORKING
 from ...resources.observed import Observed, Raw
 from ...resources.plan import Manifest, Plan
 from ...resources.trust import Trust
@@ -19,7 +20,6 @@ from ..common.diff import differing
 from . import continuation, volume
 from .manifests.server import ServerContext
 from .persisted import PersistedState
-from .sites import WORKING
 from .status import StatusInput, compose
 
 

@@ -24,7 +24,6 @@ from ..common.conditions import FALSE, TRUE, UNKNOWN, State
 from . import revocation
 
 _CONNECTED = frozenset({"Waiting", "Downloading", "Training", "Uploading", "Answered", "Declined", "Refused"})
-WORKING: Final = frozenset({"Downloading", "Training", "Uploading"})  # states in the server's report
 ENDS: Final = frozenset({"Finished", "Failed", "Refused", "Stopped"})
 _MAX_WHY: Final = 120  # characters of a site's message in a list
 _MAX_NAMED = 8
