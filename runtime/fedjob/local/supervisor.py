@@ -126,15 +126,10 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
         _tell_room(run)
         if run.pool is not None:
             run.pool.check_memory()
-        if time.monotonic() >= until:
-            why = "the server did not end the job at its deadline; see logs/server.log"
-            end = run.result() or JobResult("Failed", "DeadlineExceeded", why)
+        if why := _describe_hang(run, until, has_ended=end is not None):
+            end = run.result() or JobResult("Failed", "DeadlineExceeded", f"{why}; see logs/server.log")
             _end(run, end)
             return 0 if end.state == "Complete" else 1
-        if end is None and run.has_hung_server(time.monotonic()):
-            why = "the server has made no progress for a day; see logs/server.log"
-            _end(run, JobResult("Failed", "DeadlineExceeded", why))
-            return 1
         for process in run.processes.values():
             if process.due is not None and process.due <= time.monotonic():
                 _start_again(run, process, exits)
@@ -162,6 +157,16 @@ def _step(run: Run, exits: Exits, until: float) -> int | None:
         _say_final(run, process, endings.SCRIPT_ENDED)
         return None
     return _again(run, process, code)
+
+
+def _describe_hang(run: Run, until: float, *, has_ended: bool) -> str:
+    """Return why the server counts as hung; "" if it does not. until: as in `_step`."""
+    now = time.monotonic()
+    if now >= until:
+        return "the server did not end the job at its deadline"
+    if not has_ended and run.has_hung_server(now):
+        return "the server has made no progress for a day"
+    return ""
 
 
 def _tell_room(run: Run) -> None:

@@ -91,16 +91,18 @@ def _require_values(peers: ServerPeers, s: State, o: StatisticsOptions) -> None:
     """Raise JobFailed if the job needs every site, and one has too few values for any figure."""
     if not peers.needs_every_site:
         return
-    if empty := sorted(site for site in s.moments if not _has_values(s, site, o)):
+    if empty := sorted(s.moments.keys() - _find_sites_with_values(s, o)):
         why = "too few values for any figure (spec.workflow.options.minCount)"
         raise JobFailed("QuorumNotMet", f"{names_text(empty)}: {why}; {ALL_SITES_HINT}")
 
 
-def _has_values(s: State, site: str, o: StatisticsOptions) -> bool:
-    if "rows" in s.read_facts(site).table:
-        return True
-    said = (s.select(feature.name)[site] for feature in o.numeric_features)
-    return any(row[0] or remarks.withheld == summaries.RARE for row, remarks in said)
+def _find_sites_with_values(s: State, o: StatisticsOptions) -> set[str]:
+    """Return the sites that have rows in Table 1, or enough values of a numeric feature."""
+    found = {site for site in s.moments if "rows" in s.read_facts(site).table}
+    for feature in o.numeric_features:
+        said = s.select(feature.name)
+        found |= {site for site, (row, remarks) in said.items() if row[0] or remarks.withheld == summaries.RARE}
+    return found
 
 
 def _shorten(absence: Missing) -> Missing:
