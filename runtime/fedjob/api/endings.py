@@ -37,7 +37,7 @@ FAILED_AFTER_RESULT = (
     "the script failed after sending its result, which therefore does not count (see its log); it starts "
     "again for each task, so loop with `while fedjob.is_running()` instead of counting rounds"
 )
-STATE_UNWRITABLE = "the site cannot save its state; make room on its state volume (pods.stateClaim), or let the pod's group write there"
+STATE_UNWRITABLE = "the site cannot save its state; make room on its state volume, or let the pod's group write there"
 _NO_PROGRAM = "the image cannot start the job's program; check spec.trainer.command"
 _KNOWN_CAUSES = {  # by a phrase of fedjob, Python, PyTorch or a container runtime
     **{each: each for each in (BATCH_TIMEOUT, BATCH_OUT_OF_MEMORY, FAILED_AFTER_RESULT, STATE_UNWRITABLE)},

@@ -41,7 +41,7 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     ),
     SITE_STATE_LOST: DefectKind(
         "A site has lost state that it kept between rounds, such as an optimizer's, or has only an older copy.",
-        "Restore the site's state directory, on a cluster from a copy of pods.stateClaim, and resume the job.",
+        "Restore the site's state directory, on a cluster from a copy of its state volume, and resume the job.",
     ),
     # Weights and metrics
     "ExamplesNotStated": DefectKind(
