@@ -643,8 +643,8 @@ spec:
                     pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
                     default: 10Gi
                   keepDays:
-                    description: Days after which the claim with the state of a complete or deleted job is deleted, unless the job's model is
-                      only at the sites.
+                    description: Days after which the claim with the state of a complete or deleted job is deleted, unless it has weights that
+                      the hub lacks.
                     type: integer
                     format: int64
                     minimum: 1

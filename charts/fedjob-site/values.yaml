@@ -93,7 +93,7 @@ storage:
   # Size of the claim for the final model, the script's outputs, its audit log and its privacy records. The operator
   # never deletes it.
   recordsSize: 10Gi
-  # Days after which the state of a complete or deleted job is deleted, unless its model is only at the sites.
+  # Days after which the state of a complete or deleted job is deleted, unless it has weights that the hub lacks.
   keepDays: 14
 
 # PersistentVolumeClaims to create, for existing volumes or new ones: name, size, storageClassName, volumeName,

@@ -199,7 +199,7 @@ class SiteFile(Part):
         ge=1,
         le=36_500,
         description="Days for which the state of a complete or deleted job, the logs of a deleted one, and unused "
-        "Apptainer images are kept. A model that is only at the sites stays.",
+        "Apptainer images are kept. State with weights that the hub lacks stays.",
     )
 
     def _broken_rules(self) -> Iterator[Broken]:

@@ -155,6 +155,17 @@ def train(client):
         client.send(FLModel(params={name: value + 1 for name, value in client.receive().params.items()}))
 
 
+def test_the_last_keep_outlives_the_state_of_a_complete_job(host, keeping):
+    server = host(["a"], workflow={"rounds": 3, "options": {"evaluate": False}})
+    with joined(server) as client:
+        while client.is_running():
+            received = client.receive()
+            head = received.keep["head"] + 1 if received.keep else np.ones(2)
+            client.send(FLModel(params={"w": received.params["w"] + 1}, keep={"head": head}))
+    assert server.wait() == 0
+    assert load_file(keeping / "keep.safetensors")["head"].tolist() == [3, 3]
+
+
 @pytest.mark.nightly
 def test_a_download_resumes_in_a_new_client_from_a_new_server_without_excluded_tensors(
     host, keeping, tmp_path, monkeypatch

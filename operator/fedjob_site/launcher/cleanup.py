@@ -1,6 +1,6 @@
 """Deletion of what jobs no longer need: the state of complete and deleted jobs, logs, and unused Apptainer images.
 
-Outputs, audit logs, the records of privacy budgets and masks, and a model that only sites hold are never deleted.
+Outputs, audit logs, the records of privacy budgets and masks, and weights that only sites hold are never deleted.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 
 from fedjob.base.files import make_folder
 from fedjob_operator import names
+from fedjob_operator.controllers.sitejob.job_claims import has_weights_only_at_sites
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import Raw, is_of_complete_job, label
 
@@ -66,7 +67,7 @@ def _find_old_state(machine: Machine, site_jobs: Sequence[Raw], before: float) -
     make_folder(markers)
     folders = {path.name: path for path in machine.config.state_folder.glob(f"{names.CHILD_PREFIX}*")}
     published = _note_published(machine, site_jobs, folders.keys())
-    with_only_copy = {name for name in folders.keys() - published if any(folders[name].glob("*/held/*"))}
+    with_only_copy = {name for name in folders.keys() - published if _has_weights(folders[name])}
     unfinished = {raw["metadata"]["name"] for raw in site_jobs if not is_of_complete_job(raw)}
     unused = folders.keys() - unfinished - with_only_copy
     for marker in markers.iterdir():
@@ -79,13 +80,17 @@ def _find_old_state(machine: Machine, site_jobs: Sequence[Raw], before: float) -
             yield from (folders[name], markers / name)
 
 
+def _has_weights(folder: Path) -> bool:
+    """Return whether a job's state has a model of a decentralized workflow, or what its script has kept."""
+    return any(any(folder.glob(pattern)) for pattern in ("*/held/*", "*/keep-*"))
+
+
 def _note_published(machine: Machine, site_jobs: Sequence[Raw], folders: Container[str]) -> set[str]:
-    """Return the names of the SiteJobs whose model is known to go to the hub. A marker says so after their deletion."""
+    """Return the names of the SiteJobs whose weights all go to the hub. A marker says so after their deletion."""
     markers = machine.home.path / "published"
     make_folder(markers)
     for raw in site_jobs:
-        options = (raw["spec"].get("workflow") or {}).get("options") or {}
-        if options.get("publish") is False:
+        if has_weights_only_at_sites(raw["spec"]):
             (markers / raw["metadata"]["name"]).unlink(missing_ok=True)
         else:
             (markers / raw["metadata"]["name"]).touch()

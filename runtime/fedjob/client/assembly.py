@@ -157,14 +157,16 @@ def assemble_exchange_observers(
     return observers
 
 
-def assemble_host_observers(config: SiteConfig, stack: Stack, uplink: Uplink, offered: Any) -> list[Observer]:
+def assemble_host_observers(
+    config: SiteConfig, stack: Stack, uplink: Uplink, offered: Any, module_watch: ModuleWatch
+) -> list[Observer]:
     """Return the observers that the pod or the local runner asks for. A simulated site has none."""
     observers: list[Observer] = []
     if outputs := site_outputs():
         from .observers.outputs import Outputs
 
         assert stack.gate is not None
-        observers.append(Outputs(config, outputs, stack.gate, uplink.end))
+        observers.append(Outputs(config, outputs, stack.gate, uplink.end, module_watch))
     if folder := turns_folder():
         from .process.turn import Turn
 

@@ -129,7 +129,8 @@ class Client:
 
             uplink = connect(self.config, self._resources)
             stack = self._become_first_rank(uplink)
-        self._session.observers += assemble_host_observers(self.config, stack, uplink, self._session.offer.model)
+        offered = self._session.offer.model
+        self._session.observers += assemble_host_observers(self.config, stack, uplink, offered, self._module_watch)
 
     def _become_first_rank(self, uplink: Uplink) -> Stack:
         """Use a connection from now on, but only through the job's layers."""

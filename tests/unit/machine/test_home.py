@@ -116,6 +116,26 @@ def test_the_state_of_complete_jobs_is_cleaned_up_unless_it_has_the_only_copy_of
     assert not (settings.state_folder / "fj-complete").exists()
 
 
+def test_personal_weights_stay_after_their_job_is_deleted(tmp_path):
+    home = Home(tmp_path / "site")
+    home.create()
+    settings = config.parse("engine: Podman", "site.yaml", home.path)
+    specs = {"fj-shared": {"exchange": {}}, "fj-personal": {"exchange": {"include": ["!head.*"]}}}
+    with contextlib.closing(Database(home.database_file)) as database:
+        for name, spec in specs.items():
+            (folder := settings.state_folder / name / "code").mkdir(parents=True)
+            (folder / "keep-000003-000-digest").touch()
+            metadata = {"name": name, "namespace": NAMESPACE}
+            database.apply({"apiVersion": names.API_VERSION, "kind": "SiteJob", "metadata": metadata, "spec": spec})
+        machine = SimpleNamespace(config=settings, home=home, database=database)
+        asyncio.run(cleanup.clean(machine, time.time()))
+        for site_job in database.select(names.SITE_JOB.name, NAMESPACE):
+            database.remove(site_job)
+        for days in (0, 15):
+            asyncio.run(cleanup.clean(machine, time.time() + days * DAY))
+    assert [path.name for path in settings.state_folder.iterdir()] == ["fj-personal"]
+
+
 @pytest.mark.security
 def test_no_mount_is_prepared_through_a_link_that_a_script_has_left(tmp_path):
     (tmp_path / "state").mkdir()

@@ -16,7 +16,6 @@ from typing import Final, Literal
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.policy import SiteAudit, SiteOutputs
-from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 from fedjob.trust.policy.storage import gets_own_claims
 
 from ... import names
@@ -88,8 +87,15 @@ def describe_claims(policy: PolicySpec, spec: SiteJobSpec, namespace: str) -> tu
 def _is_irreplaceable(role: str, spec: SiteJobSpec) -> bool:
     """Return whether a claim may have the only copy of a model, or the records that limit what a hub can ask again."""
     if role == names.STATE:
-        return isinstance(spec.workflow, PeerWorkflow) and not spec.workflow.options.publish
+        return has_weights_only_at_sites(spec.model_dump(by_alias=True, include={"workflow", "exchange"}))
     return spec.privacy.masks or spec.privacy.differential is not None
+
+
+def has_weights_only_at_sites(spec: Raw) -> bool:
+    """Return whether the hub's result lacks trained weights: a whole model, or the tensors that are not exchanged."""
+    options = (spec.get("workflow") or {}).get("options") or {}
+    exchange = spec.get("exchange") or {}
+    return options.get("publish") is False or bool(exchange.get("include"))
 
 
 def is_outdated(claim: Raw, wanted: Manifest) -> bool:

@@ -326,8 +326,8 @@ class SiteStorage(Part):
         default=14,
         ge=1,
         le=36_500,
-        description="Days after which the claim with the state of a complete or deleted job is deleted, unless the "
-        "job's model is only at the sites.",
+        description="Days after which the claim with the state of a complete or deleted job is deleted, unless it "
+        "has weights that the hub lacks.",
     )
 
 

@@ -1,4 +1,4 @@
-"""What a client leaves at its site: the final model, and its record of the job. Neither can fail the script."""
+"""What a client leaves at its site: the final model, the last `keep` and its record. None can fail the script."""
 
 from __future__ import annotations
 
@@ -34,13 +34,16 @@ from ..connection import JobOver
 from ..link.inbox import Inbox
 from ..messages import Result, declined
 from ..observer import Observer
+from ..outbound import kept_state
 from ..process import first_error, signals
 from . import final_model
 
 if TYPE_CHECKING:
     from ..outbound.gate import Gate
+    from ..weights.module_watch import ModuleWatch
 
 log = logging.getLogger("fedjob")
+_KEEP_FILE = "keep.safetensors"
 _EARLIER_FILE = "earlier.safetensors"  # the final model of a job that then got more rounds
 _STDERR = 2  # whatever the script has done to `sys.stderr`
 
@@ -51,7 +54,15 @@ class Outputs(Observer):
     end: returns the server's last message, once it has come.
     """
 
-    def __init__(self, config: SiteConfig, where: SiteOutputs, line: Gate, end: Callable[[], wire.End | None]) -> None:
+    def __init__(
+        self,
+        config: SiteConfig,
+        where: SiteOutputs,
+        line: Gate,
+        end: Callable[[], wire.End | None],
+        module_watch: ModuleWatch,
+    ) -> None:
+        self._module_watch = module_watch
         self._config, self._where, self._line, self._end = config, where, line, end
         self._path = where.folder / RECORD_FILE if where.folder else config.work / STATE_RECORD_FILE
         self._process = os.getpid()
@@ -144,7 +155,18 @@ class Outputs(Observer):
                     self._record = replace(self._record, missing_sites=end.missing_sites)
                 self._explain(end)
                 self._store_tables(end)
+                self._store_keep(end)
             self.save(durable=self._where.folder is not None)
+
+    def _store_keep(self, end: wire.End) -> None:
+        """Copy the script's last `keep`, which may be a personal model, as the state of a complete job is deleted."""
+        is_own_state = not self._module_watch.is_patched_trainer  # a trainer keeps its optimizer and its progress
+        if self._where.folder is None or end.state != "Complete" or not is_own_state:
+            return
+        try:
+            kept_state.copy_newest(self._config.work, self._where.folder / _KEEP_FILE)
+        except OSError as e:
+            log.warning("cannot add the script's last keep to the outputs; it is in %s: %s", self._config.work, e)
 
     def _store_tables(self, end: wire.End) -> None:
         """Write the tables of a job without a model. The site formats them, so that no cell can be a formula."""

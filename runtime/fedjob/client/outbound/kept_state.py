@@ -10,13 +10,15 @@ from __future__ import annotations
 import errno
 import logging
 import mmap
+import os
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from ...api.endings import STATE_UNWRITABLE
-from ...base.files import sync_file, sync_folder
+from ...base.files import atomic_writer, remove_temporary, sync_file, sync_folder
 from ...errors import StateError
 from ...tensors.safetensors import view
 from ...tensors.tree import Tree, in_memory
@@ -25,6 +27,7 @@ from ...transport.wire import wire_pb2 as wire
 
 _SAVED = 2  # a server that has lost power may go back by one round
 _MAPPED_BYTES = 16 << 20  # a smaller file is read, because a mapping holds a file descriptor
+_SPARE_BYTES = 16 << 20  # for an audit log on the same volume
 _UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
 log = logging.getLogger("fedjob")
 
@@ -92,6 +95,18 @@ def explain_errors() -> Iterator[None]:
 def loaded_path(folder: Path) -> Path:
     """Return the file whose values `load` has just returned."""
     return max(folder.glob("keep-*"))
+
+
+def copy_newest(folder: Path, target: Path) -> None:
+    """Copy the newest state, if there is one. Raises OSError, also if the copy would fill its volume."""
+    newest = max(folder.glob("keep-*"), default=None)
+    if newest is None:
+        return
+    remove_temporary(target)
+    if newest.stat().st_size + _SPARE_BYTES > shutil.disk_usage(target.parent).free:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(target.parent))
+    with newest.open("rb") as source, atomic_writer(target) as copy:
+        shutil.copyfileobj(source, copy)
 
 
 def values(path: Path) -> Any:

@@ -146,11 +146,19 @@ def test_a_cluster_without_a_default_class_is_told_the_fix(world):
     assert [claim["spec"]["storageClassName"] for claim in world.plan(site_a(world)).claims] == ["fast", "fast"]
 
 
-def test_the_state_with_a_models_only_copy_is_to_be_kept(world):
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        ({}, "Mark"),
+        ({"workflow": PRIVATE_SWARM}, "Leave"),
+        ({"model": {"exchange": {"include": ["!head.*"]}}}, "Leave"),
+    ],
+)
+def test_the_state_with_the_only_copy_of_weights_is_to_be_kept(world, spec, expected):
     rule = {"name": "all", "images": [{"repository": "fedjob-runtime"}], "inlineCode": "Allow", "approval": "Automatic"}
-    set_policy(world, storage={}, rules=[{**rule, "workflows": ["Swarm"]}])
-    state, _ = first_plan(world, world.submit(workflow=PRIVATE_SWARM)).claims
-    assert decide_retention(state, world.now, 14, is_needed=False) == "Leave"
+    set_policy(world, storage={}, rules=[{**rule, "workflows": ["FedAvg", "Swarm"]}])
+    state, _ = first_plan(world, world.submit(**spec)).claims
+    assert decide_retention(state, world.now, 14, is_needed=False) == expected
 
 
 @pytest.mark.parametrize(
