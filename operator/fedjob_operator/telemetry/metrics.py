@@ -7,7 +7,7 @@ The number of label values is bounded by that of kinds, status codes, reasons an
 from __future__ import annotations
 
 from collections import Counter as Tally
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from platform import python_version
@@ -266,15 +266,38 @@ def _job_sites(jobs: Iterable[Raw]) -> Metric:
     return family
 
 
-def _site_restarts(jobs: Iterable[Raw]) -> Metric:
-    labels = ["job_namespace", "federated_job", "site"]
-    meaning = "Restarts of a site's training script, except after faults of the site, such as a reboot."
-    family = GaugeMetricFamily("fedjob_job_site_restarts", meaning, labels=labels)
+def _site_gauge(name: str, text: str, jobs: Iterable[Raw], read: Callable[[Raw], Mapping[str, float]]) -> Metric:
+    """Return a gauge with a series for each job and site. read: takes a job's status, and returns the values by site."""
+    family = GaugeMetricFamily(name, text, labels=["job_namespace", "federated_job", "site"])
     for raw in jobs:
-        for site in (raw.get("status") or {}).get("sites") or ():
-            whose = [raw["metadata"]["namespace"], raw["metadata"]["name"], site["name"]]
-            family.add_metric(whose, float(site.get("restarts") or 0))
+        for site, value in read(raw.get("status") or {}).items():
+            family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site], value)
     return family
+
+
+def _site_restarts(jobs: Iterable[Raw]) -> Metric:
+    def read(status: Raw) -> dict[str, float]:
+        return {site["name"]: site.get("restarts") or 0 for site in status.get("sites") or ()}
+
+    meaning = "Restarts of a site's training script, except after faults of the site, such as a reboot."
+    return _site_gauge("fedjob_job_site_restarts", meaning, jobs, read)
+
+
+def _absent_sites(jobs: Iterable[Raw]) -> Metric:
+    def read(status: Raw) -> dict[str, float]:
+        sites = () if "completionTime" in status else status.get("sites") or ()
+        return {site["name"]: 1 for site in sites if "absentSince" in site}
+
+    meaning = "1 for a site that takes no part in the rounds of an unfinished job."
+    return _site_gauge("fedjob_job_site_absent", meaning, jobs, read)
+
+
+def _missing_sites(jobs: Iterable[Raw]) -> Metric:
+    def read(status: Raw) -> dict[str, float]:
+        return dict.fromkeys(status.get("missingSites") or (), 1)
+
+    meaning = "1 for a site that the result of a complete job lacks, in some or all rounds."
+    return _site_gauge("fedjob_job_site_missing", meaning, jobs, read)
 
 
 def _awaited_sites(jobs: Iterable[Raw]) -> Metric:
@@ -284,28 +307,6 @@ def _awaited_sites(jobs: Iterable[Raw]) -> Metric:
         wait = find_wait(raw)
         for site, reason in wait.sites.items() if wait else ():
             family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site, reason], 1)
-    return family
-
-
-def _absent_sites(jobs: Iterable[Raw]) -> Metric:
-    labels = ["job_namespace", "federated_job", "site"]
-    meaning = "1 for a site that takes no part in the rounds of an unfinished job."
-    family = GaugeMetricFamily("fedjob_job_site_absent", meaning, labels=labels)
-    for raw in jobs:
-        status = raw.get("status") or {}
-        for site in status.get("sites") or ():
-            if "absentSince" in site and "completionTime" not in status:
-                family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site["name"]], 1)
-    return family
-
-
-def _missing_sites(jobs: Iterable[Raw]) -> Metric:
-    labels = ["job_namespace", "federated_job", "site"]
-    meaning = "1 for a site that the result of a complete job lacks, in some or all rounds."
-    family = GaugeMetricFamily("fedjob_job_site_missing", meaning, labels=labels)
-    for raw in jobs:
-        for site in (raw.get("status") or {}).get("missingSites") or ():
-            family.add_metric([raw["metadata"]["namespace"], raw["metadata"]["name"], site], 1)
     return family
 
 

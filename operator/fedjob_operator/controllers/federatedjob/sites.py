@@ -12,6 +12,7 @@ from fedjob.api import JobSpec, refusal, retries
 from fedjob.api.endings import SCRIPT_ENDED, unreachable
 from fedjob.api.result import Absence, JobResult
 from fedjob.api.v1alpha1.job import FailurePolicy, FailureRule
+from fedjob.api.v1alpha1.job import Site as JobSite
 from fedjob.api.v1alpha1.reasons import BACKS_OFF
 from fedjob.base import earlier_messages
 from fedjob.base.failure import Failure
@@ -126,42 +127,46 @@ def views(spec: JobSpec, seen: Observed, completed_rounds: int, *, over: bool = 
     there = {site_job.site: site_job for site_job in seen.site_jobs}
     status: Raw = seen.job.get("status") or {}
     before = {entry["name"]: entry for entry in status.get("sites") or ()}
-    retry_requests = retries.read_request(seen.job)
-
-    def view_of(name: str, required: bool) -> SiteView:
-        entry = before.get(name) or {}
-        revoked = revocation.of_site(name, seen, entry)
-        if over and (revoked or (name not in there and entry.get("state") in ENDS)):
-            return _as_before(name, required, entry)
-        if revoked:
-            kept = _as_before(name, required, entry)
-            return replace(kept, state="Refused", reason=revoked[0], message=revoked[1], out=True)
-        if words := _forbidden(name, seen):
-            return _unseen(name, required, entry, words)
-        view = _view(name, required, there.get(name), entry, spec, completed_rounds)
-        if view.backs_off and retry_requests.get(name) == view.restarts:
-            view = replace(view, forgiven=max(view.forgiven, view.restarts + 1))  # the retry itself is free too
-        return view if over else _explain_copy(_explain_rejected_version(view, seen.sites[name]), seen.sites[name])
-
     evaluators = spec.evaluators
-    found = (view_of(site.name, site.required) for site in spec.sites)
-    complete = tuple(
-        _with_usage(
-            replace(
-                _unassigned(view, seen.rejected_site_jobs.get(view.name, "")),
-                rounds=_rounds(before.get(view.name) or {}),
-                evaluate_only=view.name in evaluators,
-            ),
-            there.get(view.name),
-            before.get(view.name) or {},
-        )
-        for view in found
-    )
-    gives_up = not _waits_for_retries(spec, complete, before, completed_rounds)
+    found = []
+    for site in spec.sites:
+        site_job, entry = there.get(site.name), before.get(site.name) or {}
+        view = _find_view(site, site_job, entry, spec, seen, completed_rounds, over=over)
+        view = _unassigned(view, seen.rejected_site_jobs.get(site.name, ""))
+        view = replace(view, rounds=_rounds(entry), evaluate_only=site.name in evaluators)
+        found.append(_with_usage(view, site_job, entry))
+
+    gives_up = not _waits_for_retries(spec, found, before, completed_rounds)
     return tuple(
         replace(view, state="Failed", out=True) if view.backs_off and (gives_up or view.evaluate_only) else view
-        for view in complete
+        for view in found
     )
+
+
+def _find_view(
+    site: JobSite,
+    site_job: SiteJob | None,
+    before: Raw,
+    spec: JobSpec,
+    seen: Observed,
+    completed_rounds: int,
+    *,
+    over: bool,
+) -> SiteView:
+    """Return a site's state and restarts. before: its entry in status.sites."""
+    name, required = site.name, site.required
+    revoked = revocation.of_site(name, seen, before)
+    if over and (revoked or (site_job is None and before.get("state") in ENDS)):
+        return _as_before(name, required, before)
+    if revoked:
+        kept = _as_before(name, required, before)
+        return replace(kept, state="Refused", reason=revoked[0], message=revoked[1], out=True)
+    if words := _forbidden(name, seen):
+        return _unseen(name, required, before, words)
+    view = _view(name, required, site_job, before, spec, completed_rounds)
+    if view.backs_off and retries.read_request(seen.job).get(name) == view.restarts:
+        view = replace(view, forgiven=max(view.forgiven, view.restarts + 1))  # the retry itself is free too
+    return view if over else _explain_copy(_explain_rejected_version(view, seen.sites[name]), seen.sites[name])
 
 
 def _waits_for_retries(spec: JobSpec, views: Sequence[SiteView], before: Raw, completed_rounds: int) -> bool:

@@ -196,11 +196,18 @@ def obstacles(job: Raw) -> list[Obstacle]:
         todo = remedy(kind, reason, ended=_has_ended(job))
         found.append(Obstacle(kind, reason, one_line(condition.get("message") or ""), todo))
     said = {obstacle.message for obstacle in found}
-    for told in _progress(job).get("conditions") or ():  # conditions that the job's server reports
-        message = one_line(told.get("message") or "")
-        if message not in said and _progress(job).get("state") == "Running":
-            found.append(Obstacle(told["type"], told.get("reason") or "", message, ""))
-    return found
+    return found + [obstacle for obstacle in _list_server_obstacles(job) if obstacle.message not in said]
+
+
+def _list_server_obstacles(job: Raw) -> list[Obstacle]:
+    """Return the conditions that the job's running server reports."""
+    progress = _progress(job)
+    if progress.get("state") != "Running":
+        return []
+    conditions = progress.get("conditions") or ()
+    return [
+        Obstacle(each["type"], each.get("reason") or "", one_line(each.get("message") or ""), "") for each in conditions
+    ]
 
 
 def _obstacles_below_sites(job: Raw, *, remedies: bool) -> list[Obstacle]:
