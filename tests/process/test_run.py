@@ -390,6 +390,26 @@ def test_a_failure_is_reported_per_process_and_once_for_the_job_with_the_command
     assert "lost" not in job.output
 
 
+PACED = """
+import time, numpy as np, fedjob
+fedjob.init({"w": np.ones(3, np.float32)})
+while fedjob.is_running():
+    model = fedjob.receive()
+    time.sleep(1)
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
+"""
+
+
+@pytest.mark.nightly
+def test_a_job_that_has_met_its_deadline_says_to_raise_it_and_then_no_longer_warns(new_job):
+    job = new_job(PACED, "a", workflow={"rounds": 20}, activeDeadlineSeconds=10)
+    job.run(code=1)
+    assert "DeadlineTooShort" in job.output
+    assert "completed; raise or remove spec.activeDeadlineSeconds, then resume with" in job.output
+    assert job.run("--resume", "--set", "activeDeadlineSeconds=600").status["state"] == "Complete"
+    assert "DeadlineTooShort" not in job.output
+
+
 def test_the_error_of_a_script_that_fails_before_init_is_shown_everywhere(new_job: Callable[..., Job]) -> None:
     job = new_job("import not_there_at_all", "a", workflow={"rounds": 1}, failurePolicy={"siteRestarts": 0})
     run = job.run(code=1)

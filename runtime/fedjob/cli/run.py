@@ -32,7 +32,11 @@ from . import EXIT_INTERRUPTED
 from .options import Output
 
 EXIT_REFUSED = 2
-_REPEATING = ("WorkflowFailed", "OutOfRange", *KINDS)  # the same job would fail in the same way
+# What must change before a resume, as the same job would fail in the same way.
+_BEFORE_RESUME = {
+    **dict.fromkeys(("WorkflowFailed", "OutOfRange", *KINDS), "correct the cause, then "),
+    "DeadlineExceeded": "raise or remove spec.activeDeadlineSeconds, then ",
+}
 _RESULT_FILES = {
     "model": "model.safetensors",
     "models": SITE_MODELS_FOLDER,
@@ -114,7 +118,7 @@ def _conclude(this: Run, folder: Path, code: int, output: Output | None, again: 
         say_error(f"failed: {status.reason}: {status.message}")
         needs_new_run = NEW_RUN in status.message or status.reason == "ModelUnchanged"  # found after the last round
         if (done := status.progress.completed_rounds) and not needs_new_run:
-            first = "correct the cause, then " if status.reason in _REPEATING else ""
+            first = _BEFORE_RESUME.get(status.reason, "")
             say_error(f"{plural(done, 'round')} completed; {first}resume with: {again}")
     if this.unwritten:
         say_error(f"could not write {this.unwritten}; free disk space, then run: fedjob report {folder}")

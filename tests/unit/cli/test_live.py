@@ -145,6 +145,7 @@ FAILED = replace(RUNNING, state="Failed", reason="QuorumNotMet", message="Round 
         ),
         pytest.param(FULL, FULL, [], id="a condition is reported once"),
         pytest.param(FULL, RUNNING, ["DiskFull resolved"], id="a condition is reported when it is resolved"),
+        pytest.param(FULL, FAILED, ["job digits failed"], id="a failure resolves no condition"),
         pytest.param(
             RUNNING,
             FAILED,

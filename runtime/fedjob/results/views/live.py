@@ -230,6 +230,8 @@ def _why(status: Status) -> list[str]:
 def _condition_lines(previous: Status | None, current: Status) -> list[str]:
     before = set(previous.conditions) if previous else set()
     began = [each.text for each in current.conditions if each not in before]
+    if current.state == "Failed":  # its conditions end with it
+        return began
     over = {each.type for each in before} - {each.type for each in current.conditions}
     return began + [f"{name} resolved" for name in sorted(over)]
 
