@@ -200,6 +200,7 @@ def arriving_late(monkeypatch):
 
 
 @pytest.mark.nightly
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_late_site_like_the_others_gets_no_warning(arriving_late):
     result = arriving_late(patients(9, 3000))
     assert ([len(record.contributors) for record in result.history], result.warnings) == ([3, 4, 4, 4], ())
@@ -228,6 +229,7 @@ def test_a_late_site_is_compared_with_the_earlier_ones(arriving_late):
 
 
 @pytest.mark.nightly
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_late_site_that_no_longer_counts_its_values_takes_part(arriving_late, monkeypatch):
     monkeypatch.setattr(BoostingSite, "_are_cuts_open", lambda *_: False)
     result = arriving_late(patients(9))

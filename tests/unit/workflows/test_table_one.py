@@ -116,6 +116,7 @@ def test_the_table_is_that_of_the_pooled_rows(options):
 
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_figure_is_exact_or_marked_and_a_bound_holds(seed):
     sites = {"a": SITES["a"], "b": draw(seed, 4 + 9 * seed), "c": draw(seed, 60)}
     numbers, text = read_table(run(job(groupBy=ARMS), sites))
