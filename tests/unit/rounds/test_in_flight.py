@@ -133,3 +133,11 @@ def test_too_many_lost_sites_fail_the_job(tmp_path: Path, wait: float, seconds: 
     with pytest.raises(JobFailed, match=r"2 results needed, 1 can arrive \(b, c, d: not connected"):
         server.round("a", size=2)
     assert server.seconds == seconds
+
+
+def test_a_job_that_waits_for_lost_sites_does_not_wait_for_departed_ones(tmp_path: Path) -> None:
+    server = _Server(tmp_path, sites="abc", wait=3000.0)
+    server.script = [lambda: SiteEvents(server.job).gone("d", "RestartBudgetExhausted", "exit code 3")]
+    with pytest.raises(JobFailed, match="QuorumUnreachable: 3 of 4 sites remain"):
+        server.round("abc", size=4)
+    assert server.seconds <= 100

@@ -169,9 +169,9 @@ class InFlight:
         in_time = self._table.round_seconds() < limits.round_seconds + limits.wait_seconds
         if free := [site for site in self._askable(ranked, number, absent, in_time=in_time) if site not in lost]:
             return free[: rule.concurrency - expected]
-        if lost and limits.wait_seconds and in_time:
-            return None
         self._sites.check_quorum_reachable(rule.size)
+        if limits.wait_seconds and in_time and self._sites.may_any_return():
+            return None
         raise _not_met(number, rule.size, expected, lost | absent)
 
     def _askable(

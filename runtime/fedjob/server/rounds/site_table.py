@@ -74,10 +74,18 @@ class SiteTable:
 
     def lost(self) -> dict[str, Absence]:
         """Return the sites that have departed or count as lost, and why."""
+        departed, lost = self._find_absences()
+        return departed | lost
+
+    def may_any_return(self) -> bool:
+        """Return whether a site counts as lost that has not departed for good."""
+        _, lost = self._find_absences()
+        return bool(lost)
+
+    def _find_absences(self) -> tuple[dict[str, Absence], dict[str, Absence]]:
         with self._monitor.locked():
             away = [member for member in self._members.values() if member.stream is None]
-            departed, lost = absences(away, self._monitor.now(), self._limits.site_lost_seconds)
-        return departed | lost
+            return absences(away, self._monitor.now(), self._limits.site_lost_seconds)
 
     def seconds_until_lost(self) -> Iterator[tuple[str, float]]:
         """Yield each site, and the seconds for which rounds wait for it. The caller holds the lock."""
