@@ -72,6 +72,11 @@ class Votes:
         """Sites from which no result is expected now, and why."""
         return {**self.lost, **self.out}
 
+    @property
+    def pending(self) -> frozenset[str]:
+        """Sites from which a result is expected now."""
+        return self.sites.difference(self.answered, self.lost, self.out)
+
 
 @dataclass(frozen=True)
 class Wait:
@@ -94,38 +99,59 @@ class NotMet:
 
 def decide(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | Closed | NotMet:
     """Decide whether a round waits, closes or fails, `elapsed_seconds` after its task was sent."""
-    # 1. Close once the needed results are there, and no other is worth a wait.
-    required = rule.required & asked.sites if rule.quorum else frozenset()
-    needed = required | _find_needed_by_default(rule, asked)
-    has_enough = len(asked.answered) >= rule.quorum and needed <= asked.answered
-    pending = asked.sites - asked.answered - set(asked.absent)
-    waits = rule.wait_seconds > 0
-    # A script that crashes on a task which needs no result would otherwise hold up the job for the whole wait.
-    returning = set(asked.lost) - asked.crashed if waits and rule.awaits_all else set()
-    if has_enough and (rule.close == "Quorum" or not (pending or returning)):
+    has_enough = _suffice(asked.answered, rule, asked)
+    if has_enough and not _expects_more(rule, asked):
         return Closed()
+    if shortfall := _judge_shortfall(rule, asked, elapsed_seconds):
+        return shortfall
 
-    # 2. Fail as soon as they cannot arrive.
-    hoped = asked.answered | (asked.sites - set(asked.out if waits else asked.absent))
-    is_hopeless = len(hoped) < rule.quorum or not required <= hoped
-    is_incomplete = not needed <= hoped
-    grace_seconds = min(_GRACE_SECONDS, rule.deadline_seconds)
-    if is_incomplete and not is_hopeless and pending and elapsed_seconds < grace_seconds:
-        return Wait(grace_seconds)
-    if is_hopeless or is_incomplete:
-        return NotMet(_missing(rule, asked, required, working=pending if asked.absent else frozenset()))
-
-    # 3. Wait until the deadline, and then leave out the stragglers if the rule allows it.
     if elapsed_seconds < rule.deadline_seconds:
         return Wait(rule.deadline_seconds)
     if has_enough and not rule.awaits_all:
         return Closed()
 
-    # 4. Wait further. A site's progress begins this wait again.
-    last = max(rule.deadline_seconds, elapsed_seconds - asked.quiet_seconds) + rule.wait_seconds
-    if elapsed_seconds < last:
-        return Wait(last)
-    return Closed() if has_enough else NotMet(_missing(rule, asked, required))
+    # A site's progress begins the further wait again.
+    progress_seconds = elapsed_seconds - asked.quiet_seconds
+    last_seconds = max(rule.deadline_seconds, progress_seconds) + rule.wait_seconds
+    if elapsed_seconds < last_seconds:
+        return Wait(last_seconds)
+    return Closed() if has_enough else NotMet(_missing(rule, asked))
+
+
+def _expects_more(rule: Rule, asked: Votes) -> bool:
+    """Return whether a further result is worth a wait, although there are enough."""
+    if rule.close == "Quorum":
+        return False
+    # A script that crashes on a task which needs no result would otherwise hold up the job for the whole wait.
+    returning = asked.lost.keys() - asked.crashed
+    awaits_lost_sites = rule.awaits_all and rule.wait_seconds > 0
+    return bool(asked.pending or (awaits_lost_sites and returning))
+
+
+def _judge_shortfall(rule: Rule, asked: Votes, elapsed_seconds: float) -> Wait | NotMet | None:
+    """Return the failure of a round whose results cannot suffice, or the short wait before it; None if they can."""
+    gone = asked.out if rule.wait_seconds > 0 else asked.absent
+    hoped = asked.answered | asked.sites.difference(gone)
+    if _suffice(hoped, rule, asked):
+        return None
+    grace_seconds = min(_GRACE_SECONDS, rule.deadline_seconds)
+    if _meet_quorum(hoped, rule, asked) and asked.pending and elapsed_seconds < grace_seconds:
+        return Wait(grace_seconds)
+    working = asked.pending if asked.absent else frozenset()
+    return NotMet(_missing(rule, asked, working))
+
+
+def _suffice(sites: frozenset[str], rule: Rule, asked: Votes) -> bool:
+    """Return whether the results of these sites would complete the round."""
+    return _meet_quorum(sites, rule, asked) and _find_needed_by_default(rule, asked) <= sites
+
+
+def _meet_quorum(sites: frozenset[str], rule: Rule, asked: Votes) -> bool:
+    return len(sites) >= rule.quorum and _find_required(rule, asked) <= sites
+
+
+def _find_required(rule: Rule, asked: Votes) -> frozenset[str]:
+    return rule.required & asked.sites if rule.quorum else frozenset()
 
 
 def _find_needed_by_default(rule: Rule, asked: Votes) -> frozenset[str]:
@@ -134,7 +160,7 @@ def _find_needed_by_default(rule: Rule, asked: Votes) -> frozenset[str]:
     return asked.sites - asked.skipped if rule.allows_skips else asked.sites
 
 
-def _missing(rule: Rule, asked: Votes, required: frozenset[str], working: frozenset[str] = frozenset()) -> str:
+def _missing(rule: Rule, asked: Votes, working: frozenset[str] = frozenset()) -> str:
     """Say which results are missing. working: sites that still had time, and so are not to blame."""
     causes = sorted(asked.sites - asked.answered - working)
     reasons = grouped((s, asked.absent.get(s) or asked.silent(s)) for s in causes)
@@ -142,6 +168,6 @@ def _missing(rule: Rule, asked: Votes, required: frozenset[str], working: frozen
         reasons += f"; {names_text(sorted(working))}: still working"
     count = max(rule.quorum, len(_find_needed_by_default(rule, asked)))
     need = f"{count} of {len(asked.sites)} results needed"
-    if required - asked.answered:
-        need += f", {', '.join(sorted(required - asked.answered))} required"
+    if lacking := _find_required(rule, asked) - asked.answered:
+        need += f", {', '.join(sorted(lacking))} required"
     return f"{need}, got {len(asked.answered)} ({reasons})"

@@ -96,30 +96,41 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
     Raises JobFailed, having discarded nothing, if the job cannot go on as it is; and OSError.
     """
     last = read(config.state)
-    what: Repeats = ""
     if last is not None and last.number == config.attempt:
         return
     failed = _has_failed(config, last)
     earlier = _privacy_until_now(config, last)  # before an open round is discarded
-    if last is not None:
+    if last is None:
+        what = _choose_repeats_without_record(config, failed=failed)
+    else:
         last = _note_defect(config.state, last)
         what = repeated(_changes(config, last, scripts), config.job.spec, failed=failed)
         _require_same_protections(config, last)
         _require_replaceable_updates(config, last)
-    elif (failed or config.continued_after) and (config.state / _CHECKPOINT).exists():  # anything may have changed
-        what = "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
-    if last is not None and config.job.spec.privacy.masks and what in ("", "LastTask"):
-        what = what if _roster_settings(last.job.spec) == _roster_settings(config.job.spec) else "OpenRound"
-    if what in ("", "LastTask") and sent_tasks.have_diverged(config.state):
+    if what in ("", "LastTask") and _is_open_round_unusable(config, last, scripts):
         what = "OpenRound"
-    if what in ("", "LastTask") and _may_have_unusable_updates(config.job.spec, last, scripts):
-        what = "OpenRound"
-    if what in ("", "LastTask") and last is not None and last.defect:
-        what = "OpenRound"  # any of its updates may have the defect
     if what:
         _repeat(config, what, last)
     began_again = what == "AllRounds" or (last is not None and last.began_again)
     write(config.state, Attempt(config.attempt, config.job, _join_workflow_code(config), began_again, scripts, earlier))
+
+
+def _choose_repeats_without_record(config: ServerConfig, *, failed: bool) -> Repeats:
+    """Return what runs again after an unknown attempt, since which anything may have changed."""
+    is_resumed = failed or config.continued_after
+    if not (is_resumed and (config.state / _CHECKPOINT).exists()):
+        return ""
+    return "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
+
+
+def _is_open_round_unusable(config: ServerConfig, last: Attempt | None, scripts: str) -> bool:
+    """Return whether the open round must start again, although no change of the job asks for that by itself."""
+    spec = config.job.spec
+    if last is not None and last.defect:
+        return True  # any of its updates may have the defect
+    if last is not None and spec.privacy.masks and _roster_settings(last.job.spec) != _roster_settings(spec):
+        return True
+    return sent_tasks.have_diverged(config.state) or _may_have_unusable_updates(spec, last, scripts)
 
 
 def _require_same_protections(config: ServerConfig, last: Attempt) -> None:
