@@ -40,7 +40,6 @@ from .limits import Limits
 from .membership import Member
 from .metric_weights import MetricWeights
 from .monitor import Monitor
-from .quorum import Rule
 from .round_folders import RoundFolders, round_number
 from .server_tasks import ServerTasks
 from .site_inputs import SiteInputs
@@ -152,7 +151,8 @@ class Coordinator:
 
     def ask(self, to: str, task: Message) -> Message:
         """See `Peers.ask`."""
-        key = self._server_tasks.send(task, frozenset([to]), self.limits.choose_rule(1))
+        rule = self.limits.choose_rule(self.kinds[task.kind], 1, is_optional=True)
+        key = self._server_tasks.send(task, frozenset([to]), rule)
         try:
             return self._answers(key).all()[0]
         except JobFailed as e:
@@ -164,26 +164,9 @@ class Coordinator:
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""
         self.raise_site_defect()  # or a masked round would begin to open its sum, and could not run again
-        rule = self._choose_rule(self.kinds[task.kind], quorum, close)
+        rule = self.limits.choose_rule(self.kinds[task.kind], quorum, close, self.required)
         key = self._server_tasks.send(task, frozenset(to), rule)
         return self._answers(key)
-
-    def _choose_rule(self, kind: TaskKind, quorum: int, close: Close) -> Rule:
-        limits = self.limits
-        awaits_all = limits.needs_every_site and close == "Deadline" and not kind.ignores_required
-        # A workflow passes a quorum of 0 if it counts the updates itself, and for evaluations, which in a job without
-        # training rounds are the result.
-        makes_result = quorum > 0 or kind.trains or limits.rounds == 0
-        return Rule(
-            quorum=quorum,
-            deadline_seconds=limits.round_seconds,
-            close=close,
-            required=frozenset() if kind.ignores_required else self.required,
-            wait_seconds=limits.wait_seconds,
-            awaits_all=awaits_all,
-            needs_all=awaits_all and makes_result,
-            allows_skips=limits.allows_skips,
-        )
 
     def _answers(self, key: TaskKey) -> Answers:
         return Answers(self.dispatcher, self._server_tasks, key, self._collect)

@@ -6,7 +6,9 @@ from dataclasses import dataclass, replace
 
 from ...api import Acceptance
 from ...model import ParamsType
+from ...model.task_kinds import TaskKind
 from ...tensors.precision import KEEP
+from ...workflows.peers import Close
 from .quorum import Rule
 
 
@@ -41,10 +43,33 @@ class Limits:
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`
 
-    def choose_rule(self, quorum: int) -> Rule:
-        """Return the rule of a task whose sender copes with a missing result. By default, it first waits for it."""
-        wait_seconds = self.wait_seconds if self.needs_every_site else 0.0
-        return Rule(quorum, self.round_seconds, wait_seconds=wait_seconds, awaits_all=self.needs_every_site)
+    def choose_rule(
+        self,
+        kind: TaskKind,
+        quorum: int,
+        close: Close = "Deadline",
+        required: frozenset[str] = frozenset(),
+        *,
+        is_optional: bool = False,
+    ) -> Rule:
+        """Return when a task closes.
+
+        is_optional: its sender copes with a missing result. It still waits for one if the job needs every site.
+        """
+        awaits_all = self.needs_every_site and close == "Deadline" and not kind.ignores_required
+        # A workflow passes a quorum of 0 if it counts the updates itself, and for evaluations, which in a job without
+        # training rounds are the result.
+        makes_result = quorum > 0 or kind.trains or self.rounds == 0
+        return Rule(
+            quorum=quorum,
+            deadline_seconds=self.round_seconds,
+            close=close,
+            required=frozenset() if kind.ignores_required else required,
+            wait_seconds=self.wait_seconds if awaits_all or not is_optional else 0.0,
+            awaits_all=awaits_all,
+            needs_all=awaits_all and makes_result and not is_optional,
+            allows_skips=self.allows_skips,
+        )
 
     def slowed(self, factor: int) -> Limits:
         """Return the limits for sites that get only one part in `factor` of the time."""

@@ -62,7 +62,9 @@ class ServerTasks:
 
     def send_optional(self, task: Message, site: str) -> TaskKey:
         """Send one site a task that needs no result to close; return its key."""
-        return self.send(task, frozenset([site]), self._dispatcher.limits.choose_rule(0))
+        kind = self._dispatcher.kinds[task.kind]
+        rule = self._dispatcher.limits.choose_rule(kind, 0, is_optional=True)
+        return self.send(task, frozenset([site]), rule)
 
     def write_parts(self, task: Message, key: TaskKey) -> WrittenParts:
         """Write the tensors of a task to the folder of its round, in the form in which they travel."""
