@@ -8,6 +8,7 @@ import pytest
 import fedjob
 from fedjob import FLModel, JobFailed, testing
 from fedjob.api import FailurePolicy, Privacy
+from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Decline, Faults
 from harness import regression
 from harness.quadratics import START, at_least, sites, workflow
@@ -26,6 +27,14 @@ every_job = pytest.mark.parametrize(("chosen", "settings"), JOBS.values(), ids=J
 
 def hasty(chosen):
     return chosen.model_copy(update={"round_timeout_seconds": 10})
+
+
+def crash(peers, name, *, has_failed):
+    """End a site's process for a minute. has_failed: its script says why, unlike one on a lost node."""
+    site = peers._network.sites[name]
+    if has_failed:
+        site._events.farewell(name, site._push, "ScriptFailed", "no memory", final=False)
+    site.crash(Crash(name, away_seconds=60))
 
 
 def outcome(result):
@@ -121,3 +130,19 @@ def test_a_regression_fails_without_a_site_and_names_the_fault_of_each():
     tables |= {"a": tables["a"].drop(columns="year"), "b": tables["b"].drop(columns="age")}
     with pytest.raises(JobFailed, match=r"^QuorumNotMet: .*a: .*no column 'year'.*b: .*no column 'age'"):
         regression.run(tables, regression.describe_model("Linear"))
+
+
+def test_a_regression_waits_for_a_script_that_fails_on_a_request_to_its_site_alone(monkeypatch):
+    tables, model = regression.hospitals("Linear"), regression.describe_model("Linear")
+    calm = regression.run(tables, model)
+    ask_site = Cohort.ask_site
+
+    def after_crash(cohort, *more):
+        monkeypatch.setattr(Cohort, "ask_site", ask_site)
+        crash(cohort._peers, "b", has_failed=True)
+        return ask_site(cohort, *more)
+
+    monkeypatch.setattr(Cohort, "ask_site", after_crash)
+    [record] = regression.run(tables, model, **BRIEF).history
+    assert Cohort.ask_site is ask_site
+    assert (record.contributors, record.details) == (("a", "b", "c"), calm.history[0].details)

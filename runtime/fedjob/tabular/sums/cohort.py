@@ -192,7 +192,8 @@ class Cohort:
         waiting = list(sites)
         for _ in range(_TRIES):
             required = len(self._peers.required.intersection(waiting))
-            needed = max(quorum - len(answers), required) if self._quorum else 0
+            least = int(self._peers.needs_every_site)  # a quorum of 0 would let the task close without a site
+            needed = max(quorum - len(answers), required, least) if self._quorum else 0
             results = self._send(waiting, task, needed)
             answers |= {each.sender: each for each in results if each.meta.get(ANSWERED) == digest and each.parts}
             waiting = sorted(each.sender for each in results if each.sender not in answers)
