@@ -7,7 +7,7 @@ import pytest
 
 import fedjob
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import FailurePolicy, Privacy
+from fedjob.api import Custom, FailurePolicy, Privacy
 from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Decline, Faults
 from harness import regression
@@ -107,6 +107,59 @@ def test_a_site_that_stays_away_fails_the_job_unless_it_sets_a_quorum():
     with pytest.raises(JobFailed, match=r"3 of 3 results needed, got 2 \(s1: not connected"):
         testing.run(hasty(workflow("FedAvg", 3)), START, sites(), faults=faults, **BRIEF)
     assert testing.run(at_least(2, workflow("FedAvg", 3)), START, sites(), faults=faults).rounds == 3
+
+
+LED_BY_A_SITE = """
+from dataclasses import dataclass, replace
+
+from fedjob.model.task_kinds import TRAIN, TaskKind, table
+from fedjob.workflows.aggregation import mean
+from fedjob.workflows.peers import Message, Train
+
+TASK_KINDS = table(TaskKind("Lead", returns=("params",)), replace(TRAIN, within=("Lead",)))
+
+
+@dataclass(frozen=True)
+class State:
+    round: int
+    model: object
+
+
+def start(model):
+    return State(0, model)
+
+
+def server(peers, state, workflow, options):
+    for t in range(state.round, workflow.rounds):
+        led = peers.ask("s0", Message("Lead", t, {"params": state.model}))
+        state = State(t + 1, led.parts["params"])
+        yield state
+
+
+def lead(task, peers):
+    updates = peers.ask_all(peers.clients, Train(round=task.round, params=task.parts["params"])).all()
+    return Message(task.kind, task.round, {"params": mean(updates, "params")})
+
+
+def client(peers, options):
+    peers.serve("Lead", lead)
+"""
+
+
+def test_a_task_of_a_site_needs_every_site_too(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "led.py").write_text(LED_BY_A_SITE)
+    chosen = hasty(Custom(file="led.py", rounds=2))
+    calm = testing.run(chosen, START, sites())
+
+    def disturbed(away_seconds):
+        faults = Faults(crashes={calm.calls * 2 // 3: Crash("s1", away_seconds)})
+        return testing.run(chosen, START, sites(), faults=faults, **BRIEF)
+
+    assert disturbed(60).file == calm.file
+    with pytest.raises(fedjob.errors.PeerFailed, match=r"3 of 3 results needed, got 2 \(s1: not connected"):
+        disturbed(math.inf)
+    assert testing.run(chosen, START, skipping(1)).rounds == 2
 
 
 def test_the_initial_model_is_that_of_the_first_site_also_after_its_outage():

@@ -281,6 +281,7 @@ def test_scripts_work_for_several_leaders_one_after_the_other(
     assert set(run_with(network, monkeypatch, server, Mix=mix).trained.values()) == {2}
 
 
+@pytest.mark.usefixtures("_majority_quorum")
 def test_a_leader_has_time_left_when_a_site_is_silent() -> None:
     faults = testing.Faults(silent={"c": frozenset({0})})
     assert testing.run(toy.Toy(rounds=1), START, THREE, faults=faults).rounds == 1

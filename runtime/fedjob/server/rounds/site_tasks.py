@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Container, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from ...api.limits import SENT_HEADER_BYTES
@@ -18,10 +19,12 @@ from ...model.task_kinds import SEALED_TASK, TaskKind
 from ...transport.objects.partial import journal_entry
 from ...transport.objects.tensor_file import TensorFile, open_tensor_file
 from ...transport.wire import wire_pb2 as wire
+from ...workflows.peers import Close
 from ...workflows.validation import check_task
 from ..state.journal import Journal
 from .dispatcher import Dispatcher
 from .events import Begin
+from .limits import Limits
 from .quorum import Rule
 from .task import TaskKey, TaskState, restore
 from .task_files import TaskFiles, part_sizes
@@ -99,7 +102,8 @@ class SiteTasks:
         files = TaskFiles(key, kind, parts, parts, dispatcher.attempt, facts["header"], note=facts["rule"] is None)
         files.restore(journal)
         receivers = frozenset(facts["sites"]) & set(dispatcher.sites.training)
-        state = TaskState(key, receivers, _read_rule(facts["rule"]), part_sizes(parts))
+        rule = _read_rule(facts["rule"], dispatcher.kinds[key.kind], dispatcher.limits)
+        state = TaskState(key, receivers, rule, part_sizes(parts))
         restore(state, journal.records, files.results)
         dispatcher.tasks.add(files)
         dispatcher.handle(Begin(state, facts=journalled))
@@ -132,8 +136,14 @@ def read_saved_tasks(
             yield key, entry, parts
 
 
-def _read_rule(saved: tuple[int, float, bool] | None) -> Rule | None:
+def _read_rule(saved: tuple[int, float, bool] | None, kind: TaskKind, limits: Limits) -> Rule | None:
+    """Return the rule of a site's task. It awaits the same sites as a task of the server, within its own time."""
     if not saved:
         return None
-    quorum, deadline_seconds, closes_at_quorum = saved
-    return Rule(quorum, deadline_seconds, "Quorum" if closes_at_quorum else "Deadline")
+    quorum, seconds, closes_at_quorum = saved
+    close: Close = "Quorum" if closes_at_quorum else "Deadline"
+    rule = limits.choose_rule(kind, quorum, close, is_optional=not quorum)
+    if not rule.awaits_all:
+        return Rule(quorum, seconds, close)
+    wait_seconds = seconds * rule.wait_seconds / rule.longest_seconds
+    return replace(rule, deadline_seconds=seconds - wait_seconds, wait_seconds=wait_seconds)

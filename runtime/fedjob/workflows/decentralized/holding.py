@@ -28,8 +28,9 @@ HOLD = TaskKind("Hold", aside=True)  # keep copies of files
 COLLECT = TaskKind(
     "Collect", returns=("params",), needs=("params",), copies=True, aside=True
 )  # give the server a model
-LOCATE = TaskKind("Locate", aside=True)  # tell a site how to connect
-RELAY = TaskKind("Relay", returns=("file",), needs=("file",), aside=True)  # send a site a file through the server
+# These tell a site how to connect, and send it a file through the server. Without an answer, it asks another holder.
+LOCATE = TaskKind("Locate", aside=True, ignores_required=True)
+RELAY = TaskKind("Relay", returns=("file",), needs=("file",), aside=True, ignores_required=True)
 
 
 def task_kinds(*more: TaskKind) -> dict[str, TaskKind]:
