@@ -135,15 +135,14 @@ class RoundLoop:
 
 
 def _require_every_site(run: JobRun) -> None:
-    """Raise JobFailed if the job needs every site, and one has skipped all of its rounds."""
+    """Raise JobFailed if the job needs every site, and one has skipped all rounds that asked it."""
     limits = run.coordinator.limits
     if not (limits.needs_every_site and limits.allows_skips):
         return
-    rounds = run.progress.completed_rounds
     idle = [
         site
         for site, part in run.progress.participation.items()
-        if site in run.coordinator.clients and part.asked == rounds and not part.answered
+        if site in run.coordinator.clients and not part.answered
     ]
     if idle:
         raise JobFailed("QuorumNotMet", f"{names_text(sorted(idle))} contributed to no round; {ALL_SITES_HINT}")

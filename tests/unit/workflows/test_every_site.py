@@ -86,6 +86,16 @@ def test_a_script_may_skip_a_round_but_not_all(name):
         testing.run(workflow(name, 2), START, skipping(0, 1))
 
 
+def test_a_sampled_site_may_not_skip_all_of_its_rounds():
+    chosen = workflow("FedAvg", 6, sampled=3)
+    calm = testing.run(chosen, START, sites(5))
+    asked = [record.round for record in calm.history if "s1" in record.contributors]
+    assert 1 < len(asked) < 6
+    assert testing.run(chosen, START, sites(5) | skipping(*asked[1:])).rounds == 6
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: s1 contributed to no round"):
+        testing.run(chosen, START, sites(5) | skipping(*asked))
+
+
 def test_a_restarted_server_remembers_a_skip():
     calm = testing.run(workflow("FedAvg", 2), START, skipping(1))
     for step in range(calm.calls):
