@@ -14,7 +14,7 @@ import pytest
 
 from fedjob import FLModel, JobFailed, LocalProtocolError, testing
 from fedjob.algorithms import WORKFLOWS
-from fedjob.api import Exchange, JobSpec
+from fedjob.api import Exchange, FailurePolicy, JobSpec
 from fedjob.api.config import ServerConfig
 from fedjob.api.limits import TASKS_OF_A_SITE
 from fedjob.api.v1alpha1.workflows.split import Split
@@ -352,6 +352,17 @@ def test_by_default_a_bottom_may_skip_a_round_and_its_outages_change_nothing() -
     calm = run()
     crashes = {step: Crash("b", 30.0) for step in range(20, calm.calls, calm.calls // 12)}
     assert run(Faults(crashes=crashes)).file == calm.file
+
+
+def test_by_default_the_top_waits_for_a_slow_bottom() -> None:
+    result = run(Faults(slow={"b": 50}), common=ONE_ROUND, batchTimeoutSeconds=20)
+    assert bits(result.params) == bits(in_one_place("ab"))
+
+
+def test_by_default_a_deadlocked_bottom_fails_the_job_after_the_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(testing.run.__kwdefaults__, "failure_policy", FailurePolicy(quorum_timeout_seconds=30))
+    with pytest.raises(JobFailed, match=r"^QuorumNotMet: .*roundTimeoutSeconds, while it waited for b\)$"):
+        run(Faults(silent={"b": frozenset([0])}), common={"roundTimeoutSeconds": 20}, batchTimeoutSeconds=10)
 
 
 @pytest.mark.integration

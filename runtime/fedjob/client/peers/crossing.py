@@ -16,7 +16,7 @@ from ...tensors.safetensors import Decoder
 from ...tensors.tree import from_bytes, in_memory, not_finite, to_encoder
 from ...transport.wire import wire_pb2 as wire
 from ...trust.security.sealing import Untrusted, seal, unseal
-from ...workflows.decentralized.lockstep import BAD_BATCH, FINISHED, INTERRUPTED
+from ...workflows.decentralized.lockstep import AWAITS_BATCHES, BAD_BATCH, FINISHED, INTERRUPTED
 from ...workflows.peers import Message
 from ..link.inbox import Inbox
 from ..messages import declined, task_meta
@@ -39,6 +39,8 @@ class Crossing:
         self.sites: Sequence[str] = meta["bottoms"] if self.is_top else [top]
         self._dialogues = {site: Dialogue(site, task.key.round, self._term) for site in self.sites}
         self._finished: set[str] = set()
+        has_timeout = self.is_top and not meta.get(AWAITS_BATCHES)
+        self._batch_seconds: float = self._options["batchTimeoutSeconds"] if has_timeout else math.inf
 
     def send(self, site: str, value: Any) -> None:
         """See `cut.Others.send`."""
@@ -53,9 +55,9 @@ class Crossing:
         self._post(site, self._dialogues[site].say(message))
 
     def receive(self, site: str) -> list[Any]:
-        """See `cut.Others.receive`. The round's deadline ends the wait of a bottom."""
+        """See `cut.Others.receive`. The server ends a wait that has no timeout, by closing the task."""
         dialogue, heard = self._dialogues[site], self._line.now()
-        seconds = self._options["batchTimeoutSeconds"] if self.is_top else math.inf
+        seconds = self._batch_seconds
         until = heard + seconds
         while (message := dialogue.message()) is None:
             if site in self._finished:

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from ...api.result import Absence
 from ...api.v1alpha1.workflows.split import Split
+from ...base.text.formatting import names_text
 from ...errors import JobFailed
 from ...model.held import MODEL, Held
 from ...model.task_kinds import EVALUATE, TRAIN, TaskKind
@@ -30,23 +31,31 @@ FINISHED = TaskKind("Finished", within=(TRAIN.name, EVALUATE.name), note=True)  
 # A site declines with a `Failure` that has one of these reasons, and names the site that has ended the term.
 INTERRUPTED = "Interrupted"
 BAD_BATCH = "BadBatch"
+AWAITS_BATCHES = "awaitsBatches"  # in the meta of a task: only the server's wait for the round ends that of the top
 _TEMPORARY = (INTERRUPTED, leader.LOST, "PeerLost")
 _TRIES = 5  # terms that one site may interrupt before it is left out of the round
-_LATE = Absence("DeadlineExceeded", "the round took longer than spec.workflow.roundTimeoutSeconds")
+_LATE = "the round took longer than spec.workflow.roundTimeoutSeconds"
 _ABSENT = Absence("PeerLost", "the site did not answer the roll call")
 
 
 class Aborted(Exception):  # noqa: N818 - an event, not a fault
-    """The term has failed. refused: updates that turned out invalid or lost, by site."""
+    """The term has failed. refused: updates that turned out invalid or lost, by site.
 
-    def __init__(self, refused: Mapping[str, Absence]) -> None:
+    awaited: the sites whose results were due.
+    """
+
+    def __init__(self, refused: Mapping[str, Absence], awaited: Collection[str] = ()) -> None:
         super().__init__()
         self.refused = refused
+        self.awaited = awaited
 
 
 @dataclass(frozen=True)
 class Term:
-    """One try at a round. kind: of its tasks. bottoms: in name order. processes: from the roll call, by site."""
+    """One try at a round. kind: of its tasks. bottoms: in name order. processes: from the roll call, by site.
+
+    needs_every_site: it cannot start again without a slow bottom, so `batchTimeoutSeconds` does not apply.
+    """
 
     team: Team
     kind: str
@@ -54,16 +63,19 @@ class Term:
     number: int
     bottoms: list[str]
     processes: Mapping[str, str]
+    needs_every_site: bool
 
     def ask(self, site: str, half: Held) -> None:
         """Give a site's script its half of the model."""
         meta = {"term": self.number, "bottoms": self.bottoms, "process": self.processes[site]}
+        if self.needs_every_site and site not in self.bottoms:
+            meta[AWAITS_BATCHES] = True
         self.team.ask(site, Message(self.kind, self.round, meta=meta, held={MODEL: half}))
 
     def results(self, sites: Collection[str]) -> dict[str, Message]:
         """Return the results of these sites. Raises Aborted as soon as any task of the term fails."""
         if not (found := self.team.results(sites)):
-            raise Aborted({})
+            raise Aborted({}, sites)
         return found
 
 
@@ -72,14 +84,15 @@ def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Te
     top, number, failures, left_out = w.options.top, 0, Counter[tuple[str, str]](), dict[str, Absence]()
     while True:  # each term counts against a site, or leaves one out
         processes = _roll_call(peers, w, t, left_out)
-        term = Term(peers.team(), kind, t, number, sorted(processes.keys() - {top}), processes)
+        term = Term(peers.team(), kind, t, number, sorted(processes.keys() - {top}), processes, peers.needs_every_site)
         _record_absent(peers, Message(kind, t), set(peers.clients) - processes.keys() - left_out.keys())
         try:
             return work(term)
         except Aborted as e:
             causes = dict(_cause(term, top, *each) for each in term.team.close().items()) | dict(e.refused)
+            late = Absence("DeadlineExceeded", f"{_LATE}, while it waited for {names_text(sorted(e.awaited))}")
         term.team.discard(causes, Absence(INTERRUPTED, "the round starts again"))
-        for site, why in (causes or {top: _LATE}).items():
+        for site, why in (causes or {top: late}).items():
             # If the job cannot do without the site, each process has its own tries. The failure policy bounds restarts.
             culprit = site, processes.get(site, "") if peers.needs_every_site else ""
             failures[culprit] += 1
