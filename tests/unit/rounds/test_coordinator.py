@@ -6,6 +6,7 @@ import errno
 import gc
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -217,6 +218,48 @@ def test_a_round_says_for_whom_it_waits_beyond_its_deadline(tmp_path: Path) -> N
     )
     del answers
     assert not coordinator.list_conditions()
+
+
+def patient(folder: Path, clock: Minutes) -> Coordinator:
+    """A coordinator that needs every site, and waits ten minutes for one."""
+    return timed(folder, clock, wait_seconds=600.0, active_seconds=9999.0, needs_every_site=True)
+
+
+def test_a_short_disconnection_does_not_undo_the_progress_of_a_slow_site(tmp_path: Path) -> None:
+    coordinator = patient(tmp_path, clock := Minutes())
+    events, push = SiteEvents(coordinator), [].append
+    log_value = partial(coordinator.dispatcher.sites.note_progress, "a")
+    events.connect("a", 1, push)
+    clock.events = {
+        500.0: log_value,
+        1000.0: log_value,
+        1100.0: partial(events.disconnect, "a", push),
+        1110.0: partial(events.connect, "a", 1, push),
+    }
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        coordinator.ask_all("a", Message("Train", 0)).all()
+    assert clock.at == 1600.0
+
+
+def test_a_restarted_server_waits_again_for_a_site_that_was_making_progress(tmp_path: Path) -> None:
+    first = patient(tmp_path, clock := Minutes())
+    connect(first, "a")
+    clock.events = {500.0: partial(first.dispatcher.sites.note_progress, "a"), 1000.0: first.interrupt}
+    with pytest.raises(Interrupted):
+        first.ask_all("a", Message("Train", 0)).all()
+
+    second = patient(tmp_path, clock)
+    connect(second, "a")
+    with pytest.raises(JobFailed, match="QuorumNotMet"):
+        second.ask_all("a", Message("Train", 0)).all()
+    assert clock.at == 1600.0
+
+
+def test_a_series_of_evaluations_waits_only_once_for_a_lost_site(tmp_path: Path) -> None:
+    coordinator = patient(tmp_path, clock := Minutes())
+    for _ in range(3):
+        assert not coordinator.ask_all("a", Message("Evaluate", 0), quorum=0).all()
+    assert clock.at == 660.0
 
 
 def test_a_job_without_enough_sites_fails_at_its_start_deadline(tmp_path: Path) -> None:

@@ -50,7 +50,7 @@ def asked(answered: str = "", out: str = "", lost: str = "") -> Votes:
         pytest.param(PATIENT, asked("ab", lost="c"), 60, Wait(90.0), id="an evaluation waits for a lost site"),
         pytest.param(PATIENT, asked("ab", lost="c"), 90, Closed(), id="and then closes without it"),
         pytest.param(
-            PATIENT, replace(asked("ab", lost="c"), crashed=frozenset("c")), 1, Closed(),
+            PATIENT, replace(asked("ab", lost="c"), given_up=frozenset("c")), 1, Closed(),
             id="but not for a script that crashes on it",
         ),
         pytest.param(RULE, asked("abc"), 1, Closed(), id="all have answered: close"),

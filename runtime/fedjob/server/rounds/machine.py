@@ -78,7 +78,8 @@ class Machine:
         rounds: int | None = None,
     ) -> None:
         self._rounds = rounds
-        self.sites = {name: Member(name, gone_since=now) for name in sorted(sites)}
+        # The journal does not have the sites' progress, so a restarted server assumes that it lasted until now.
+        self.sites = {name: Member(name, gone_since=now, progress_at=now) for name in sorted(sites)}
         for name, why in departed.items():
             self.sites[name].left, self.sites[name].state = why, "Left"
             self.sites[name].why = why if self.sites[name].has_dropped_out else None
@@ -166,16 +167,26 @@ class Machine:
         awaited = task.sites - task.answered.keys() - task.out.keys() if not task.closed else ()
         members = [self.sites[name] for name in awaited]
         left, lost = absences((site for site in members if site.stream is None), now, self._site_lost_seconds)
-        progress_at = max((site.progress_at for site in members if site.stream is not None), default=-math.inf)
+        # Not that of lost sites, because a script that keeps crashing downloads the task in each try.
+        progress_at = max((site.progress_at for site in members if site.name not in lost), default=-math.inf)
         return Votes(
             sites=task.sites,
             answered=frozenset(task.answered),
             out={**task.out, **left},
             lost=lost,
             silent=lambda name: silence(self.sites[name]),
-            crashed=frozenset(name for name in lost if self.sites[name].said),
+            given_up=frozenset(name for name in lost if self._is_given_up(self.sites[name], task, now)),
             quiet_seconds=now - progress_at,
         )
+
+    def _is_given_up(self, site: Member, task: TaskState, now: float) -> bool:
+        """Return whether a lost site is not worth a wait for a task that needs no result.
+
+        Its script may crash on this task in every try, unless the task runs beside the script. And after a whole wait,
+        each further task of an evaluation would take as long again.
+        """
+        has_crashed = site.said is not None and not self._kinds[task.key.kind].aside
+        return has_crashed or (task.rule is not None and now - site.gone_since >= task.rule.longest_seconds)
 
     # ---------------------------------------------------------------------------------------------------- sites
 

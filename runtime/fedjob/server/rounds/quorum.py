@@ -51,7 +51,8 @@ class Votes:
     sites: those that have the task. answered: those whose results count. out: those that will return none,
     and why.
     lost: those that are lost and may return, and why. silent: returns why a connected site has no result yet.
-    crashed: those whose script has failed on this task. quiet_seconds: since a connected site last made progress.
+    given_up: lost ones for which only a task that needs their result waits.
+    quiet_seconds: since a site that is not lost last made progress.
     """
 
     sites: frozenset[str]
@@ -59,7 +60,7 @@ class Votes:
     out: Mapping[str, Absence] = field(default_factory=dict)
     lost: Mapping[str, Absence] = field(default_factory=dict)
     silent: Callable[[str], str] = lambda _: "no result"
-    crashed: frozenset[str] = frozenset()
+    given_up: frozenset[str] = frozenset()
     quiet_seconds: float = math.inf
 
     @property
@@ -122,8 +123,7 @@ def _expects_more(rule: Rule, asked: Votes) -> bool:
     """Return whether a further result is worth a wait, although there are enough."""
     if rule.close == "Quorum":
         return False
-    # A script that crashes on a task which needs no result would otherwise hold up the job for the whole wait.
-    returning = asked.lost.keys() - asked.crashed
+    returning = asked.lost.keys() - asked.given_up
     awaits_lost_sites = rule.awaits_all and rule.wait_seconds > 0
     return bool(asked.pending or (awaits_lost_sites and returning))
 
