@@ -10,6 +10,7 @@ from fedjob import FLModel, JobFailed, testing
 from fedjob.api import Custom, FailurePolicy, Privacy
 from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Decline, Faults
+from fedjob.workflows.decentralized import gossip, leader
 from harness import regression
 from harness.quadratics import START, at_least, sites, workflow
 
@@ -117,6 +118,22 @@ def test_a_site_that_stays_away_fails_the_job_unless_it_sets_a_quorum():
     with pytest.raises(JobFailed, match=r"3 of 3 results needed, got 2 \(s1: not connected"):
         testing.run(hasty(workflow("FedAvg", 3)), START, sites(), faults=faults, **BRIEF)
     assert testing.run(at_least(2, workflow("FedAvg", 3)), START, sites(), faults=faults).rounds == 3
+
+
+@pytest.mark.parametrize("has_failed", [False, True], ids=["lost node", "failed script"])
+@pytest.mark.parametrize(("module", "step"), [(leader, "applied"), (gossip, "_push_sum")], ids=["update", "mean"])
+def test_gossip_waits_for_a_site_that_is_lost_after_its_training(module, step, has_failed, monkeypatch):
+    chosen = hasty(workflow("Gossip", 1))
+    calm = testing.run(chosen, START, sites())
+    work = getattr(module, step)
+
+    def after_crash(peers, *more):
+        monkeypatch.setattr(module, step, work)
+        crash(peers, "s1", has_failed=has_failed)
+        return work(peers, *more)
+
+    monkeypatch.setattr(module, step, after_crash)
+    assert outcome(testing.run(chosen, START, sites(), **BRIEF)) == outcome(calm)
 
 
 LED_BY_A_SITE = """

@@ -31,6 +31,7 @@ from .holding import ask_each, by_site, replicated
 MIX = TaskKind("Mix", holds=True, aside=True)
 State = holding.State
 TASK_KINDS, start = holding.task_kinds(leader.LEAD, MIX), holding.start
+_MIX_RETRIES = 3  # each of which may meet another outage
 Mass = Mapping[str, float]
 
 
@@ -93,10 +94,23 @@ def shares(u: Mass, neighbors: int, seed: int, t: int) -> dict[str, dict[str, fl
 def _push_sum(peers: ServerPeers, w: Gossip, t: int, z: Mapping[str, Held], u: Mass) -> tuple[dict[str, Held], Mass]:
     """Return new models and masses. If a site fails, the others repeat the step without it, so that no mass is lost."""
     got = shares({site: u[site] for site in z}, w.options.neighbors, w.seed, t)
-    mixed = ask_each(peers, {site: _mix_of(t, z, got[site]) for site in z})
+    mixed = _ask_to_mix(peers, t, z, got)
     if len(mixed) < len(z):
         return _push_sum(peers, w, t, {site: z[site] for site in mixed}, u)
     return {site: mixed[site].held[MODEL] for site in z}, {**u, **{site: sum(got[site].values()) for site in z}}
+
+
+def _ask_to_mix(peers: ServerPeers, t: int, z: Mapping[str, Held], got: Mapping[str, Mass]) -> dict[str, Message]:
+    """Return the results of the sites that could average. By default, the others try again once no neighbor is lost."""
+    tasks = {site: _mix_of(t, z, got[site]) for site in z}
+    mixed = ask_each(peers, tasks)
+    for _ in range(_MIX_RETRIES if peers.needs_every_site else 0):
+        failed = {site: task for site, task in tasks.items() if site not in mixed}
+        # A site's download gives up on a lost holder, whereas a task of the server waits for it.
+        if not failed or replicated(peers, t, z, (), 1).keys() != z.keys():
+            break
+        mixed |= ask_each(peers, failed)
+    return mixed
 
 
 def gather(peers: ServerPeers, s: State, w: Gossip, t: int) -> State:
