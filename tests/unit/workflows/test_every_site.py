@@ -7,7 +7,7 @@ import pytest
 
 import fedjob
 from fedjob import FLModel, JobFailed, testing
-from fedjob.api import Custom, FailurePolicy, Privacy
+from fedjob.api import Custom, FailurePolicy, Privacy, StopWhen
 from fedjob.tabular.sums.cohort import Cohort
 from fedjob.testing import Crash, Decline, Faults
 from fedjob.workflows.decentralized import gossip, leader
@@ -187,6 +187,19 @@ def test_a_task_of_a_site_needs_every_site_too(tmp_path, monkeypatch):
     with pytest.raises(fedjob.errors.PeerFailed, match=r"3 of 3 results needed, got 2 \(s1: not connected"):
         disturbed(math.inf)
     assert testing.run(chosen, START, skipping(1)).rounds == 2
+
+
+def test_an_outage_in_the_evaluation_after_an_early_stop_does_not_fail_the_job():
+    def train(got):
+        if fedjob.is_evaluate():
+            return FLModel(metrics={"loss": 1.0})
+        return FLModel(params={"w": got.params["w"] + 1}, metrics={"loss": 1.0})
+
+    rule = StopWhen(metric="loss", goal="Minimize", patience_rounds=1)
+    chosen = hasty(workflow("FedAvg", 9, evaluate=True)).model_copy(update={"stop_when": rule})
+    faults = Faults(silent={"b": frozenset({2})})
+    last = testing.run(chosen, START, dict.fromkeys("ab", train), faults=faults, **BRIEF).history[-1]
+    assert (last.round, last.kind, last.contributors) == (2, "Evaluate", ("a",))
 
 
 def test_the_initial_model_is_that_of_the_first_site_also_after_its_outage():

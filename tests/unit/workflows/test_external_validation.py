@@ -148,3 +148,16 @@ def test_a_script_that_trains_in_every_task_is_not_said_to_have_scored_the_final
     result = run(FedAvg(rounds=1), evaluator=evaluator)
     assert external.tabulate(result.external).rows == (row,)
     assert not result.warnings
+
+
+def test_a_failed_evaluator_does_not_cost_the_scores_of_another_in_a_job_without_training() -> None:
+    def exits() -> None:
+        fedjob.init()
+
+    def submit_or_score(model: FLModel) -> FLModel:
+        return FLModel(params=MODEL) if fedjob.is_submit_model() else score(model)
+
+    sites = {"a": testing.Script(exits), "b": score, "c": submit_or_score}
+    workflow = CLASSES["CrossSiteEvaluation"](rounds=0)
+    result = testing.run(workflow, MODEL, sites, evaluate_only=["a", "b"], faults=testing.Faults(slow={"b": 60}))
+    assert [(each.site, bool(each.metrics)) for each in result.external] == [("a", False), ("b", True)]

@@ -164,7 +164,8 @@ class Coordinator:
     def ask_all(self, to: Sequence[str], task: Message, *, quorum: int = 1, close: Close = "Deadline") -> Answers:
         """See `Peers.ask_all`."""
         self.raise_site_defect()  # or a masked round would begin to open its sum, and could not run again
-        rule = self.limits.choose_rule(self.kinds[task.kind], quorum, close, self.required)
+        is_external = set(self.clients).isdisjoint(to)  # no site that only evaluates can fail the job
+        rule = self.limits.choose_rule(self.kinds[task.kind], quorum, close, self.required, is_optional=is_external)
         key = self._server_tasks.send(task, frozenset(to), rule)
         return self._answers(key)
 
