@@ -121,6 +121,11 @@ def test_a_site_that_misses_rounds_has_lost_nothing(need, absent):
     assert (result.rounds, result.warnings) == (5, ())
 
 
+def test_a_running_script_misses_a_state_that_it_kept_only_once():
+    with pytest.raises(JobFailed, match=r"^SiteStateLost: s0: .* its script kept"):
+        run(job("FedAvg"), START, scripts((0,), delete_states))
+
+
 def test_a_script_may_begin_to_keep_state_late():
     assert not run(job("FedAvg"), START, scripts(keeps_in=(3,))).warnings
 

@@ -43,6 +43,7 @@ class LostStateCheck(Observer):
         self._is_first_task = True
         self._key: wire.Key | None = None  # of the current task
         self._entries: list[Entry] = []  # before the result of that task
+        self._written: Sequence[Entry] = ()  # by this process, which outlives an emptied directory
         self._reported: set[str] = set()  # for that task
 
     @override
@@ -55,7 +56,7 @@ class LostStateCheck(Observer):
                 kept_state.last_file(self._config.work / quantization.FOLDER, task.counted)
         self._is_first_task = False
         self._key = task.key
-        self._entries = state_record.read(self._config.work)
+        self._entries = state_record.read(self._config.work) or list(self._written)
         self._reported = set()
         self._check_workflow_state(task)
         self._check_residual(task)
@@ -130,6 +131,7 @@ class LostStateCheck(Observer):
 
     def _write(self, entries: Sequence[Entry]) -> None:
         """Write the record. A script that keeps no state does not depend on it, nor on a writable directory."""
+        self._written = entries
         is_needed = self._has_residuals or any(entry.kept for entry in entries)
         with kept_state.explain_errors() if is_needed else contextlib.suppress(OSError):
             state_record.write(self._config.work, entries, durable=is_needed)
