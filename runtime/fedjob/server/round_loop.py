@@ -42,6 +42,7 @@ class RoundLoop:
 
     def train(self) -> None:
         """Run training rounds until the last one, or until the job stops early. Raises JobFailed if none had an effect."""
+        self._run.coordinator.warnings.withdraw(deadline_check.REASON)  # the deadline may have been edited
         deadline_check.check(self._run)
         while not self._is_trained():
             for state in self._run_rounds():

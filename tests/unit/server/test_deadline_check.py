@@ -15,6 +15,7 @@ from fedjob.local.simulation.script import answering, run_script
 from fedjob.local.simulation.site import Site
 from fedjob.server import round_history, round_loop
 from fedjob.server.rounds.coordinator import Coordinator
+from fedjob.server.state.warnings import WARNINGS_FILE, Warnings
 from fedjob.testing import Faults
 from harness.quadratics import START, sites
 
@@ -55,3 +56,11 @@ def test_the_warning_comes_after_two_rounds_and_goes_with_a_raised_deadline(run,
         in said
     )
     assert not run(5000)
+
+
+def test_a_deadline_that_is_raised_too_little_gets_a_warning_with_its_own_figures(run, tmp_path):
+    for deadline in (550, 750):
+        with pytest.raises(JobFailed, match="DeadlineExceeded"):
+            run(deadline)
+    [warning] = Warnings(tmp_path / WARNINGS_FILE).shown()[0]
+    assert warning.message.startswith("the remaining 5 rounds will take at least 8 min 20 s")
