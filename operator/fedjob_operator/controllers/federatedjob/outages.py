@@ -72,7 +72,8 @@ def find(context: Context, memory: PersistedState, views: Sequence[SiteView], re
 
 def _may_wait(context: Context, memory: PersistedState) -> bool:
     """Return whether the job has a round open that would wait for a site. Before the first, the start deadline runs."""
-    has_rounds_left = context.completed_rounds < context.spec.workflow.rounds and context.reported_state != "Complete"
+    has_trained = bool(context.status.get("model")) or context.reported_state == "Complete"  # as after an early stop
+    has_rounds_left = context.completed_rounds < context.spec.workflow.rounds and not has_trained
     return context.spec.failure_policy.on_quorum_lost == "Wait" and memory.running_at is not None and has_rounds_left
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fedjob.telemetry.records import JobRef, Progress, SiteStatus, Status
+from fedjob.telemetry.records import FinalModel, JobRef, Progress, SiteStatus, Status
 from fedjob_operator import names
 from fedjob_operator.hub_api import progress
 from fedjob_operator.names import CLIENT, SERVER
@@ -26,6 +26,7 @@ class Study:
         self.key = world.submit(sites=[{"name": name} for name in "abc"], **spec)
         world.up(self.key)
         self.completed = 1
+        self.model = FinalModel()
         self.states = dict.fromkeys("abc", "Training")
         self.report()
 
@@ -61,7 +62,8 @@ class Study:
         status = self.raw["status"]
         sites = tuple(SiteStatus(name, state=each) for name, each in self.states.items())
         job = JobRef("digits", "uid", status["attempt"])
-        told = Status(job=job, state=state, progress=Progress(self.completed, self.completed, 9), sites=sites)
+        rounds = Progress(self.completed, self.completed, 9)
+        told = Status(job=job, state=state, progress=rounds, sites=sites, model=self.model)
         fields = progress.manifest(self.raw, told, self.world.now)["status"]
         merged = [{**old, **new} for old, new in zip(status["sites"], fields["sites"], strict=True)]
         status = {**status, **fields, "sites": merged}
@@ -186,6 +188,16 @@ def test_after_a_day_the_job_fails_and_can_be_resumed(world: Any, server: str) -
     study.wait(0)
     study.report(a="Training", b="Training", c="Training")
     assert (study.state, study.with_pods) == ("Training", "abc")
+
+
+def test_an_outage_in_the_evaluation_after_an_early_stop_does_not_fail_the_job(world: Any) -> None:
+    study = Study(world)
+    study.model = FinalModel(digest="0" * 64, size=100)
+    study.lose_c()
+    study.wait(600)
+    world.now += timedelta(seconds=DAY)
+    study.lose_c()  # the server completes the job by itself once it has waited that long
+    assert study.read("Failed")[0] == "NotFinished"
 
 
 def test_rounds_that_complete_without_the_site_restart_the_wait(world: Any) -> None:
