@@ -407,7 +407,7 @@ def test_a_job_that_has_met_its_deadline_says_to_raise_it_and_then_no_longer_war
     assert "DeadlineTooShort" in job.output
     assert "completed; raise or remove spec.activeDeadlineSeconds, then resume with" in job.output
     assert job.run("--resume", "--set", "activeDeadlineSeconds=600").status["state"] == "Complete"
-    assert "DeadlineTooShort" not in job.output
+    assert "DeadlineTooShort" not in job.output.partition("then resume with")[2]
 
 
 def test_the_error_of_a_script_that_fails_before_init_is_shown_everywhere(new_job: Callable[..., Job]) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..base.text.formatting import plural, seconds_text
+from ..telemetry.warnings import DEADLINE_TOO_SHORT
 from .job_run import JobRun
 
-REASON = "DeadlineTooShort"
 _RECENT_ROUNDS = 5
 _LEAST_ROUNDS = 2  # the first one includes the start of the scripts
 
@@ -19,11 +19,11 @@ def check(run: JobRun) -> None:
     seconds_left = run.coordinator.limits.active_seconds - run.coordinator.running_seconds()
     seconds_needed = rounds_left * _estimate_round_seconds(progress.round_seconds)
     if seconds_needed <= max(seconds_left, 0.0):
-        warnings.withdraw(REASON)
-    elif not warnings.has(REASON):
+        warnings.withdraw(DEADLINE_TOO_SHORT)
+    elif not warnings.has(DEADLINE_TOO_SHORT):
         need = f"the remaining {plural(rounds_left, 'round')} will take at least {seconds_text(seconds_needed)}"
         limit = f"spec.activeDeadlineSeconds leaves {seconds_text(max(seconds_left, 0.0))}"
-        warnings.add(REASON, f"{need}, and {limit}; raise or remove it")
+        warnings.add(DEADLINE_TOO_SHORT, f"{need}, and {limit}; raise or remove it")
     warnings.save()
 
 

@@ -13,6 +13,7 @@ from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..telemetry.counters import ServerCounters
 from ..telemetry.events import Emit, history_file, to_all, values_file
 from ..telemetry.records import HISTORY_FILE, METRICS_FILE, STATISTICS_FILE, JobRef, SiteData
+from ..telemetry.warnings import DEADLINE_TOO_SHORT
 from ..workflows.algorithm import AnyAlgorithm
 from ..workflows.ranking import Ranking
 from .protections import Protections, protect_algorithm
@@ -53,6 +54,7 @@ def new_run(config: ServerConfig, coordinator: Coordinator) -> JobRun:
     progress = JobProgress(job, spec.workflow.rounds, rankings=_new_rankings(spec))
     protections = Protections(config, coordinator, progress)
     protections.load_earlier_attempts()
+    coordinator.warnings.withdraw(DEADLINE_TOO_SHORT)  # the deadline may have been edited
     counters = ServerCounters()
     emit = to_all(
         statistics_file(config.run / STATISTICS_FILE),

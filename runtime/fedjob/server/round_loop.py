@@ -14,6 +14,7 @@ from ..base.text.absences import grouped
 from ..base.text.formatting import names_text, plural
 from ..errors import FedJobError, JobFailed
 from ..telemetry.records import HISTORY_FILE, RoundKind
+from ..telemetry.warnings import DEADLINE_TOO_SHORT
 from ..tensors.tree import Tree
 from ..workflows import finite
 from ..workflows.algorithm import AnyAlgorithm, State
@@ -42,7 +43,6 @@ class RoundLoop:
 
     def train(self) -> None:
         """Run training rounds until the last one, or until the job stops early. Raises JobFailed if none had an effect."""
-        self._run.coordinator.warnings.withdraw(deadline_check.REASON)  # the deadline may have been edited
         deadline_check.check(self._run)
         while not self._is_trained():
             for state in self._run_rounds():
@@ -51,7 +51,7 @@ class RoundLoop:
                 self.plan = plan_rounds(self.plan.workflow, self._run)
                 if self._is_trained():
                     break
-        self._run.coordinator.warnings.withdraw(deadline_check.REASON)  # the job may have stopped early
+        self._run.coordinator.warnings.withdraw(DEADLINE_TOO_SHORT)  # the job may have stopped early
         unchanged_model.require_training(self._run, self.state)
         _require_every_site(self._run)
 

@@ -17,6 +17,7 @@ TRAINED_AGAIN = "TrainedAgain"  # under differential privacy: the site has spent
 MODEL_NOT_LOADED = "ModelNotLoaded"  # a site's results do not come from the global model
 SCORES_INCOMPLETE = "ScoresIncomplete"
 VALUES_DROPPED = "ValuesDropped"
+DEADLINE_TOO_SHORT = "DeadlineTooShort"
 OPTIMIZER_RESET = "OptimizerReset"
 STATE_NOT_RESTORED = "StateNotRestored"
 RESETS = (OPTIMIZER_RESET, STATE_NOT_RESTORED)
