@@ -461,7 +461,8 @@ spec:
                         - Sequential
                         - Parallel
                       batchTimeoutSeconds:
-                        description: 'Split: How long the top waits for a batch, in seconds. The round then starts again without that bottom.'
+                        description: 'Split: With a quorum, how long the top waits for a batch, in seconds. The round then starts again without
+                          that bottom.'
                         type: integer
                         format: int64
                         minimum: 1

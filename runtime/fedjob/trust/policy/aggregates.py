@@ -23,5 +23,6 @@ def _fewest_results(workflow: Workflow, sites: int, privacy: Privacy) -> FewestS
         return FewestSites(sites, f"sites: the job has {sites}")
     if 0 < sampled <= quorum:
         return FewestSites(sampled, f"workflow.clientsPerRound: a round samples {sampled}")
-    default = "" if workflow.quorum else " by default"
-    return FewestSites(quorum, f"workflow.quorum: a round counts with {quorum}{default}")
+    if not workflow.quorum:  # even a round that needs every site closes without those that skip it
+        return FewestSites(quorum, f"workflow.quorum: not set, so a round can count with {quorum}")
+    return FewestSites(quorum, f"workflow.quorum: a round counts with {quorum}")

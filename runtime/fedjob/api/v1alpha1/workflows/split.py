@@ -32,7 +32,8 @@ class SplitOptions(PeerOptions, FedAvgOptions):
         default=600,
         ge=1,
         le=MAX_ROUND_SECONDS,
-        description="How long the top waits for a batch, in seconds. The round then starts again without that bottom.",
+        description="With a quorum, how long the top waits for a batch, in seconds. The round then starts again without "
+        "that bottom.",
     )
 
     def _broken_rules(self) -> Iterator[Broken]:
