@@ -189,6 +189,17 @@ def test_a_task_of_a_site_needs_every_site_too(tmp_path, monkeypatch):
     assert testing.run(chosen, START, skipping(1)).rounds == 2
 
 
+def test_a_task_of_a_site_needs_a_site_whose_key_no_process_knows(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "led.py").write_text(LED_BY_A_SITE)
+    chosen = hasty(Custom(file="led.py", rounds=2))
+    calm = testing.run(chosen, START, sites())
+    step = calm.calls * 3 // 5  # in the second round, before its leader has asked the sites
+    crashes = {step: Crash("s1", away_seconds=60), step + 1: Crash("s0")}
+    faults = Faults(crashes=crashes, kill_before=frozenset({step + 2}))
+    assert testing.run(chosen, START, sites(), faults=faults, **BRIEF).file == calm.file
+
+
 def test_an_outage_in_the_evaluation_after_an_early_stop_does_not_fail_the_job():
     def train(got):
         if fedjob.is_evaluate():

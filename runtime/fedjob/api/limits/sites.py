@@ -114,8 +114,8 @@ CARD_WAIT_SECONDS: Final = Limit(
     "Time from a script's start in which a message of a Custom workflow waits for a site that has never connected",
     3600,
     "seconds",
-    "A message is encrypted for its receivers' keys. The wait also ends with `failurePolicy.siteLostSeconds`",
-    "A task goes to the other receivers; that site refuses a note as Misaddressed",
+    "A message is encrypted for its receivers' keys. With a quorum, the wait ends after `failurePolicy.siteLostSeconds`",
+    "That site rejects the message as Misaddressed, which fails a job that needs every site",
 )
 QUEUED_CARDS: Final = Limit(
     _SITE,

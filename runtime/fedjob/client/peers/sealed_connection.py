@@ -98,10 +98,8 @@ class SealedConnection(Layer):
             return wire.Verdict(
                 reason=(first := refused[min(refused)]).reason, message=f"{first.peer}: {first.message}"
             )
-        # A site that connects later could not open a task.
-        late = set(self._config.training_sites) - pairs.keys() if pairs and not rule.note else set()
+        # Receivers without a usable key stay in the rule, as only the server knows whether the task may lack them.
         outer = wire.Announce(key=announce.key, rule=rule)
-        outer.rule.sites[:] = [site for site in rule.sites if site not in refused and site not in late]
         return self._submit(outer, SEALED_TASK, task, list(pairs.values()))
 
     def _submit(self, outer: wire.Announce, part: str, content: Content, pairs: Sequence[Pair]) -> wire.Verdict:

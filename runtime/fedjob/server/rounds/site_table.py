@@ -90,6 +90,8 @@ class SiteTable:
     def seconds_until_lost(self) -> Iterator[tuple[str, float]]:
         """Yield each site, and the seconds for which rounds wait for it. The caller holds the lock."""
         lost_before = self._monitor.now() - self._limits.site_lost_seconds
+        if self._limits.needs_every_site:
+            lost_before -= self._limits.wait_seconds
         for member in self._members.values():
             yield member.name, 0.0 if member.left else member.gone_since - lost_before
 
