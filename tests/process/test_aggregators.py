@@ -106,7 +106,7 @@ def test_law_sums_in_order_give_the_bytes_and_the_records_of_a_single_server(bot
 
 @pytest.mark.nightly
 def test_law_parallel_sums_differ_from_a_single_server_by_a_rounding(both: Any) -> None:
-    flat, tree = (load(run.model) for run in both("Parallel", workflow={"rounds": 1}))
+    flat, tree = (load(run.model) for run in both("Parallel", workflow={"rounds": 1, "quorum": 4}))
     np.testing.assert_allclose(tree["fine"], flat["fine"], rtol=0, atol=1e-13)
     np.testing.assert_array_max_ulp(tree["w"], flat["w"], 1)
     assert tree["steps"] == flat["steps"]

@@ -34,7 +34,7 @@ def submit(self, announce, parts, real=ServerConnection.submit):
     return verdict
 
 ServerConnection.submit = submit
-quantization.applies = lambda task, config: config.int8_diff and (site, task.key.round) != ("a", 0)  # one round has both forms
+quantization.applies = lambda task, config: config.int8_diff and (site, task.key.round) != ("b", 3)  # one round has both forms
 fedjob.init({"w": np.zeros((1100, 1001), np.float32), "steps": np.int64(0)})
 site = fedjob.get_site_name()
 while fedjob.is_running():

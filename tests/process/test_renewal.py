@@ -254,7 +254,7 @@ def test_a_certificate_that_is_not_renewed_ends_in_an_error_that_names_it(
         life=timedelta(seconds=scale(12)),
         held=held,
         workflow={"rounds": 2, "quorum": 2, "roundTimeoutSeconds": scale(12) + 10 + scale(3)},
-        failurePolicy={"serverLostSeconds": scale(3)},
+        failurePolicy={"serverLostSeconds": scale(3), "onQuorumLost": "Fail"},
     )
     until(lambda: len(run.job.lines("trainings")) == 2)
     until(lambda: "CertificateExpired" in [c["type"] for c in run.status.get("conditions", ())])

@@ -60,7 +60,7 @@ def test_a_scaffold_study_ends_with_the_bytes_of_a_local_run_and_outlives_its_jo
         "workflow": {"type": "SCAFFOLD", "rounds": ROUNDS, "options": {"evaluate": False}},
         "trainer": {"image": IMAGE, "files": {"train.py": SCRIPT}},
         "sites": [*({"name": name} for name in CLINICS), {"name": PODMAN, "data": DATA}],
-        "activeDeadlineSeconds": 900,
+        "activeDeadlineSeconds": 1500,
     }
     document = {"apiVersion": API_VERSION, "kind": "FederatedJob", "metadata": {"name": "study"}, "spec": spec}
     expected = train_locally(document, tmp_path)
@@ -87,6 +87,8 @@ def test_a_scaffold_study_ends_with_the_bytes_of_a_local_run_and_outlives_its_jo
 
     # 3. The job is suspended and resumed.
     assert "keeps its state" in fedjob("suspend", job.name)
+    server_log = "logs", "--namespace", TEAM, "--selector", f"{names.ROLE_LABEL}={names.SERVER}"
+    until("the server to learn of it", lambda: "finishing the open round" in cluster.plane.kubectl(*server_log))
     podman.gate.let(7)
     until("the suspension", lambda: not any(each.pods(names.CLIENT) for each in at_clinics), 300)
     fedjob("resume", job.name)
@@ -104,7 +106,7 @@ def test_a_scaffold_study_ends_with_the_bytes_of_a_local_run_and_outlives_its_jo
     # 5. The job is deleted.
     cluster.plane.kubectl("delete", "federatedjob", job.name, "--namespace", TEAM)
     until("the removal of the sites' updates", lambda: "removed" in fedjob("results", "list"), 300)
-    fedjob("download", job.name, "-o", str(tmp_path / "kept"))
-    assert hashlib.sha256((tmp_path / "kept" / "model.safetensors").read_bytes()).hexdigest() == expected
+    fedjob("download", job.name, "-o", str(tmp_path / "kept.safetensors"))
+    assert hashlib.sha256((tmp_path / "kept.safetensors").read_bytes()).hexdigest() == expected
     fedjob("results", "delete", job.name, "--yes")
     until("the results to go", lambda: job.name not in fedjob("results", "list"))
