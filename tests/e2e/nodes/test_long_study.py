@@ -57,7 +57,8 @@ def test_a_scaffold_study_ends_with_the_bytes_of_a_local_run_and_outlives_its_jo
         job.round_reached(rounds)
 
     spec = {
-        "workflow": {"type": "SCAFFOLD", "rounds": ROUNDS, "options": {"evaluate": False}},
+        # The outage outlasts a round's deadline, after which a job with a quorum would go on without the site.
+        "workflow": {"type": "SCAFFOLD", "rounds": ROUNDS, "roundTimeoutSeconds": 90, "options": {"evaluate": False}},
         "trainer": {"image": IMAGE, "files": {"train.py": SCRIPT}},
         "sites": [*({"name": name} for name in CLINICS), {"name": PODMAN, "data": DATA}],
         "activeDeadlineSeconds": 1500,

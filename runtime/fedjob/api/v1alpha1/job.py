@@ -1007,7 +1007,12 @@ class FederatedJob(Part):
             yield Broken(("spec", "model", "initial", "fromJob"), initial.from_job, why)
 
     def with_quorum(self, quorum: int) -> "FederatedJob":
-        """Return the same job with an explicit quorum, so that it does not depend on the reader's default."""
+        """Return the same job with an explicit quorum, so that it does not depend on the reader's default.
+
+        A job that needs every site stays as it is, because any explicit quorum would end that rule.
+        """
+        if self.spec.needs_every_site:
+            return self
         workflow = self.spec.workflow.model_copy(update={"quorum": quorum})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
 

@@ -204,7 +204,7 @@ def test_a_continued_job_waits_for_its_turn(world: Any) -> None:
 def test_other_sites_mean_new_approvals_a_new_default_quorum_and_the_hubs_server(world: Any, stopped: str) -> None:
     policy = objects(world, names.SITE_POLICY)[0]["spec"]
     world.put(names.SITE_POLICY, "team-a", "default", spec={"rules": [{**policy["rules"][0], "approval": "Manual"}]})
-    key = world.submit()
+    key = world.submit(failurePolicy={"defaultQuorum": "Majority"})
     world.settle()
     world.approve_all()
     world.up(key)
