@@ -69,6 +69,7 @@ class Reconciler:
     doubt: Callable[[], None]
     _advanced: set[Key] = field(default_factory=set)  # keys whose current reconcile has changed something
     _fresh: set[Key] = field(default_factory=set)  # keys whose first status we wrote, so that no certificate exists yet
+    _secrets: dict[Key, tuple[str, str]] = field(default_factory=dict)  # the UID of each object, and its Secret's name
 
     async def reconcile(self, key: Key) -> None:
         """Reconcile a key once, and requeue it if needed."""
@@ -112,7 +113,7 @@ class Reconciler:
             self.queue.forget(key)
             self.store.rejected_site_jobs.pop(key, None)
             self.store.unsigned.pop(key, None)
-            self.store.certificates.pop((key.namespace, key.name), None)  # of a SiteJob, whose Secret has its name
+            self._forget_certificate(key)
             self._fresh.discard(key)
             await controller.gone(key)
             return None
@@ -144,6 +145,10 @@ class Reconciler:
     async def _with_certificate(self, key: Key, seen: Any) -> Any:
         raw = seen.raw
         name = names.secret(raw["kind"], key.name, job_uid(raw))
+        uid = raw["metadata"]["uid"]
+        if key in self._secrets and self._secrets[key][0] != uid:  # the object was deleted and created again
+            self._forget_certificate(key)
+        self._secrets[key] = uid, name
         if not keeps(raw):  # also before the first reconcile, which writes the status and then issues one
             self.store.certificates.pop((key.namespace, name), None)
             return replace(seen, certificate=None)
@@ -154,6 +159,12 @@ class Reconciler:
         if present is not None:
             self.store.certificates[(key.namespace, name)] = present
         return replace(seen, certificate=present)
+
+    def _forget_certificate(self, key: Key) -> None:
+        """Forget the certificate of a deleted object. A job that adopts its volume has a Secret of the same name."""
+        if key in self._secrets:
+            _, name = self._secrets.pop(key)
+            self.store.certificates.pop((key.namespace, name), None)
 
     def _decide(self, key: Key, seen: Snapshot) -> Plan:
         return self.controllers[key.controller].decide(seen, datetime.now(UTC), self.settings, self.signer.trust)

@@ -55,6 +55,24 @@ def restore_claim(job, plane, kubelet):
 
 
 @pytest.mark.nightly
+def test_a_job_that_adopts_the_volume_of_a_running_job_gets_a_certificate(
+    plane, admin, shared_operator, submit, kubelet, scientist, fedjob
+):
+    def list_secrets():
+        return admin.list(names.SECRET, job.namespace, f"{names.ROLE_LABEL}={SERVER}")
+
+    job = submit()
+    train(job, kubelet)
+    [secret] = list_secrets()
+    restore_claim(job, plane, kubelet)
+    until("the Secret to go with its job", lambda: not list_secrets())
+    submit().wait("Accepted", "False", "EarlierVolumeFound")
+    fedjob("resume", job.name, "--adopt")
+    [again] = until("a new Secret", list_secrets)
+    assert again["metadata"]["name"] == secret["metadata"]["name"]
+
+
+@pytest.mark.nightly
 def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_over(
     plane, admin, shared_operator, submit, kubelet, scientist, fedjob
 ):
