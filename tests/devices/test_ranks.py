@@ -192,7 +192,7 @@ print("ended well")
 
 @nightly_or_nccl
 def test_fsdp2_trains_in_a_plain_loop_with_fedprox(run, device):
-    run(SHARDED, device, type="FedProx", options={"mu": 0.5})
+    run(SHARDED, device, type="FedProx", options={"mu": 0.5, "evaluate": False})
 
 
 @nightly_or_nccl

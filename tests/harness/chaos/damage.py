@@ -30,7 +30,10 @@ def damage(run: Path, fault: Damage) -> Damaged | None:
     first = STATE_FILES.index(fault.targets[0])
     for what in (*STATE_FILES[first:], *STATE_FILES[:first]):
         for path in sorted(_FINDERS[what](run)):
-            before = path.read_bytes()
+            try:
+                before = path.read_bytes()
+            except FileNotFoundError:  # a killed process can finish its last deletion after it has left /proc
+                continue
             after = altered(before, fault, whole_lines=what == "history")
             if after != before:
                 path.write_bytes(after)
