@@ -17,7 +17,7 @@ from harness.sources import ROOT
 
 PYPROJECT = ROOT / "pyproject.toml"
 CONSTRAINTS = ROOT / "hack" / "constraints.txt"
-EXTRAS = ("cluster", "oci", "mlflow")  # those that users add to an environment of their own
+EXTRAS = ("cluster", "oci", "s3", "mlflow")  # those that users add to an environment of their own
 
 
 def uv(*arguments: str | Path) -> str:
