@@ -77,7 +77,6 @@ def environment(url: str) -> dict[str, str]:
         "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_CONFIG_FILE": os.devnull,
         "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-        "AWS_MAX_ATTEMPTS": "1",
         "BOTO_CONFIG": os.devnull,
         "no_proxy": "127.0.0.1",
     }
