@@ -170,5 +170,5 @@ def test_the_model_keeps_its_bytes_and_no_script_restarts(hub_cluster, far, mach
 
     later = job_fixture.submit(hub_cluster, describe("later", 6))
     approve(later, far, machine, clone)
-    later.wait("to reject the release's image", lambda: later.raw["status"].get("failure") == "UnsupportedVersion")
+    until("the rejection of the release's image", lambda: later.condition("Failed")[1] == "UnsupportedVersion", 300)
     assert later.raw["status"]["server"]["image"].endswith(__version__)
