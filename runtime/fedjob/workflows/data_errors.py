@@ -155,7 +155,7 @@ def _find_marker(own: Profile, usual: Sequence[Profile]) -> Error | None:
     # The moments of a mixture of the usual values and one other value give that value.
     typical = _summarize(usual)
     shift = own.mean - typical.mean
-    if shift > -typical.deviation / 2 or own.deviation < 3 * typical.deviation:
+    if shift >= -typical.deviation / 2 or own.deviation < 3 * typical.deviation:
         return None
     value = own.mean + (own.deviation**2 - typical.deviation**2) / shift
     is_marker = any(2 / 3 < value / -nines < 3 / 2 for nines in NINES if nines >= 99)

@@ -195,6 +195,12 @@ def test_law_no_figures_of_a_site_make_the_comparison_fail(columns):
         assert set(each.sites) <= columns[int(each.column)].keys()
 
 
+def test_a_column_that_is_constant_elsewhere_and_has_the_same_mean_shows_no_marker():
+    empty = dict.fromkeys("abc", Profile(0, 0.0, 0.0, 0))
+    column = {**empty, "d": Profile(3, 1.0, 1.0, 500), "e": Profile(10, 1.0, 0.0, 0)}
+    assert "missing values" not in str(list(site_differences.compare_table({"0": column})))
+
+
 def hospitals():
     return {
         site: pd.DataFrame({name: draw(name, (400, 600, 500))[site] for name in COLUMNS}) for site in ("s0", "s1", "s2")
