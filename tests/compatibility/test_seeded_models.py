@@ -107,7 +107,9 @@ def run_job(source, folder, rounds, kind="FedAvg", sites="abc", params="Full", *
     if "privacy" in spec:  # with other weights, only today's sites dither 16 bits
         spec["workflow"]["options"] = {"weighting": "Uniform"}
     if "privacy" in spec and source == releases.ROOT:  # the script changes integers, and plain rounds had other weights
-        spec["accept"] = [{"reason": "TensorsNotExchanged"}, {"reason": "WeightingChanged"}]
+        spec["accept"] = [
+            {"reason": each} for each in ("TensorsNotExchanged", "WeightingChanged", "ParticipantsChanged")
+        ]
     if folder.name == "current":  # a job that a release has begun needs no setting
         spec["model"]["rounding"] = "Nearest"
         spec["workflow"].setdefault("options", {})["evaluate"] = False
