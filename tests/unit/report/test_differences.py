@@ -25,9 +25,13 @@ def found(*jobs: FederatedJob) -> dict[str, tuple[str | None, ...]]:
 
 
 def test_a_default_equals_the_same_value_written_out() -> None:
-    written = job(type="FedAvg", seed=0, quorum=2, clientsPerRound=3, options={"evaluate": True})
+    written = job(type="FedAvg", seed=0, clientsPerRound=3, options={"evaluate": True})
     assert found(job(), written, loads(to_yaml(job()))) == {}
-    assert found(job(), job(quorum=3)) == {"workflow.quorum": ("2", "3")}
+    assert found(job(type="FedBuff"), job(type="FedBuff", quorum=2)) == {}
+
+
+def test_a_job_that_needs_every_site_differs_from_one_that_needs_a_majority() -> None:
+    assert found(job(), job(quorum=2)) == {"workflow.quorum": (None, "2")}
 
 
 def test_variables_go_by_name_in_any_order_and_empty_is_not_unset() -> None:

@@ -64,10 +64,10 @@ def _without_defaults(job: FederatedJob) -> dict[str, Any]:
 
 def _spec(job: FederatedJob, *, with_quorum: bool) -> dict[str, Any]:
     """Return a spec with one spelling for each meaning. The default quorum follows from the sites, so it is no news."""
+    if with_quorum:
+        job = job.with_quorum(job.spec.effective_quorum)
     spec = job.anonymous().spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     del spec["trainer"]["files"]
-    if with_quorum:
-        spec["workflow"]["quorum"] = job.spec.effective_quorum
     if job.spec.workflow.clients_per_round == len(job.spec.sites):
         spec["workflow"]["clientsPerRound"] = 0
     return spec
