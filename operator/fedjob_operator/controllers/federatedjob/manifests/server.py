@@ -131,6 +131,7 @@ def config_map(of: ServerContext) -> Manifest:
     job = of.job.with_initial_digest(of.initial.digest) if of.initial.digest else of.job
     file = names.MADE_INITIAL_FILE if of.makes_model else names.INITIAL_FILE
     config = ServerConfig(
+        # The quorum comes first, because its default depends on startWhen, which `untracked` drops.
         job=job.with_quorum(of.quorum).anonymous().untracked(),
         uid=of.uid,
         attempt=of.attempt,
