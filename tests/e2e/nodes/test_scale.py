@@ -52,7 +52,7 @@ def _site(name: str, spec: dict[str, Any]) -> dict[str, Any]:
 def _job(name: str, sites: list[str]) -> dict[str, Any]:
     small = {"limits": {"memory": "256Mi"}, "requests": {"cpu": "5m", "memory": "64Mi"}}
     spec = {
-        "workflow": {"rounds": ROUNDS, "quorum": len(sites)},
+        "workflow": {"rounds": ROUNDS},
         "trainer": {"files": {"train.py": job_fixture.TINY}, "resources": small},
         "sites": [{"name": site} for site in sites],
         "startDeadlineSeconds": int(COME_SECONDS),

@@ -112,7 +112,7 @@ def tracker(cluster: Cluster, hub: Helm, tmp_path: Path, monkeypatch: pytest.Mon
 
 def submit(cluster: Cluster, name: str, script: str = SCRIPT, **more: Any) -> Submitted:
     spec = {
-        "workflow": {"rounds": ROUNDS, "quorum": len(HOSPITALS)},
+        "workflow": {"rounds": ROUNDS},
         "trainer": {"files": {"train.py": script}},
         "sites": [{"name": each} for each in HOSPITALS],
         "tracking": [{"type": "MLflow", "project": "Study 7"}],

@@ -43,7 +43,6 @@ def far(cluster, hub, images, binaries, tmp_path_factory):
 def build_job(name, sites, rounds=3, seconds=2.0):
     """Return a job that needs one GPU at each of its sites."""
     job = job_fixture.steady(name, rounds, seconds)
-    job["spec"]["workflow"]["quorum"] = len(sites)
     job["spec"]["sites"] = [{"name": site} for site in sites]
     job["spec"]["trainer"]["resources"] = {"limits": {GPU: "1"}}
     job["spec"]["startDeadlineSeconds"] = START_SECONDS

@@ -188,7 +188,7 @@ def prepared(hub: Cluster, name: str, engine: str, index: int, system: Path | No
 def describe_job(name: str, image: str, script: str, sites: Mapping[str, str | None], **spec: Any) -> dict[str, Any]:
     """Return a job whose every round needs every site. sites: the data of each."""
     trainer = {"image": image, "files": {"train.py": script}, "env": [{"name": "ROUND_SECONDS", "value": "0"}]}
-    workflow = {"rounds": 1, "quorum": len(sites), **spec.get("workflow", {})}
+    workflow = {"rounds": 1, **spec.get("workflow", {})}
     if workflow.get("type", "FedAvg") == "FedAvg":  # tests count and hold the rounds
         workflow["options"] = {"evaluate": False, **workflow.get("options", {})}
     spec = {
@@ -196,6 +196,5 @@ def describe_job(name: str, image: str, script: str, sites: Mapping[str, str | N
         "workflow": workflow,
         "trainer": trainer | spec.get("trainer", {}),
         "sites": [{"name": site, **({"data": data} if data else {})} for site, data in sites.items()],
-        "failurePolicy": {"onQuorumLost": "Wait", **spec.get("failurePolicy", {})},
     }
     return {"apiVersion": API_VERSION, "kind": "FederatedJob", "metadata": {"name": name}, "spec": spec}

@@ -45,7 +45,7 @@ while (model := fedjob.receive()) is not None:
 def job(name: str, examples: Mapping[str, int], epsilon: float) -> dict[str, Any]:
     """Return a job whose every round needs every site. examples: by site."""
     spec = {
-        "workflow": {"rounds": ROUNDS, "quorum": len(examples)},
+        "workflow": {"rounds": ROUNDS},
         "trainer": {"command": ["python", "train.py"], "files": {"train.py": _SCRIPT, "first.py": _FIRST}},
         "model": {"initial": {"object": "first:model"}},
         "sites": [{"name": site, "examples": count} for site, count in examples.items()],

@@ -198,6 +198,4 @@ def steady(name: str, sites: tuple[str, ...], rounds: int) -> dict[str, Any]:
     """Return a job whose every round needs every site, however long one is away."""
     found = job_fixture.steady(name, rounds, 0.5)
     found["spec"]["sites"] = [{"name": site} for site in sites]
-    found["spec"]["workflow"]["quorum"] = len(sites)
-    found["spec"]["failurePolicy"] = {"onQuorumLost": "Wait"}
     return found

@@ -80,7 +80,7 @@ def job(name: str, sites: Sequence[str], *args: str, **workflow: Any) -> dict[st
     """Return a job whose every round needs every site. Its model does not depend on their names."""
     options = {"evaluate": False, **workflow.get("options", {})}  # the script holds an evaluation
     spec = {
-        "workflow": {"rounds": ROUNDS, "quorum": len(sites), **workflow, "options": options},
+        "workflow": {"rounds": ROUNDS, **workflow, "options": options},
         "trainer": {"files": {"train.py": _SCRIPT}},
         "sites": [{"name": site, "args": list(args)} for site in sites],
     }
