@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
+from ..base.files import remove_temporary
 from ..telemetry.records import write_status
 from .rounds.coordinator import Coordinator
 from .status import JobProgress, status
@@ -22,6 +24,8 @@ async def keep_status_current(path: Path, progress: JobProgress, coordinator: Co
     While a checkpoint is synced, replacing even a small file can take seconds. On the event loop, that would stop
     every transfer.
     """
+    with contextlib.suppress(OSError):  # the first write reports a folder that cannot be changed
+        remove_temporary(path)
     loop = asyncio.get_running_loop()
     pause = min(max(_LEAST_PAUSE_SECONDS, len(coordinator.clients) / 100), 1.0)  # its cost grows with the sites
     written = None
