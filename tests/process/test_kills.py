@@ -124,10 +124,13 @@ def test_killed_while_an_update_is_on_its_way(
     gate.unlink()
     round_folder = run.folder / "state" / "round-000001"
     until(lambda: any(p.stat().st_size for p in round_folder.glob("Train.0.a.*.params")), pause=0)
+    half_written = run.folder / ".status.json.0123456789abcdef"
+    half_written.touch()
     for pid in {"server": [server], "both": [server, site]}[victim]:
         os.kill(pid, signal.SIGKILL)
     last.unlink()
     assert run.wait() == 0, run.story()
+    assert not half_written.exists()
     assert_as_undisturbed(run, undisturbed)
     assert trainings(job)[1, "b"] == trainings(job)[1, "c"] == 1
 
