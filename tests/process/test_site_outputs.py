@@ -166,6 +166,14 @@ def test_the_last_keep_outlives_the_state_of_a_complete_job(host, keeping):
     assert load_file(keeping / "keep.safetensors")["head"].tolist() == [3, 3]
 
 
+def test_the_last_keep_outlives_a_script_that_crashes_after_its_last_round(host, keeping):
+    server = host(["a"], workflow={"rounds": 1})
+    client = joined(server)
+    client.send(FLModel(params={"w": client.receive().params["w"] + 1}, keep={"head": np.ones(2)}))
+    client.shutdown(RuntimeError("the plot of the losses failed"))
+    assert load_file(keeping / "keep.safetensors")["head"].tolist() == [1, 1]
+
+
 @pytest.mark.nightly
 def test_a_download_resumes_in_a_new_client_from_a_new_server_without_excluded_tensors(
     host, keeping, tmp_path, monkeypatch

@@ -155,13 +155,16 @@ class Outputs(Observer):
                     self._record = replace(self._record, missing_sites=end.missing_sites)
                 self._explain(end)
                 self._store_tables(end)
-                self._store_keep(end)
+                if end.state == "Complete":
+                    self._store_keep()
+            elif end is None and self._past_last_round:  # the job can complete without this script
+                self._store_keep()
             self.save(durable=self._where.folder is not None)
 
-    def _store_keep(self, end: wire.End) -> None:
+    def _store_keep(self) -> None:
         """Copy the script's last `keep`, which may be a personal model, as the state of a complete job is deleted."""
         is_own_state = not self._module_watch.is_patched_trainer  # a trainer keeps its optimizer and its progress
-        if self._where.folder is None or end.state != "Complete" or not is_own_state:
+        if self._where.folder is None or not is_own_state:
             return
         try:
             kept_state.copy_newest(self._config.work, self._where.folder / _KEEP_FILE)
