@@ -19,7 +19,9 @@ _ENTRY: Final = re.compile(r"([a-z0-9-]{1,63})=([0-9]{1,18})")
 def find_failed_scripts(job: Mapping[str, Any]) -> dict[str, int]:
     """Return the sites of a FederatedJob whose scripts wait for their next retry, each with its count of restarts."""
     sites = (job.get("status") or {}).get("sites") or ()
-    return {site["name"]: int(site.get("restarts") or 0) for site in sites if site.get("reason") == BACKS_OFF}
+    # A site of fedjob 0.5 reports the same reason with the state Failed, and never retries.
+    waiting = (site for site in sites if (site.get("state"), site.get("reason")) == ("Starting", BACKS_OFF))
+    return {site["name"]: int(site.get("restarts") or 0) for site in waiting}
 
 
 def write_request(restarts: Mapping[str, int]) -> dict[str, str]:

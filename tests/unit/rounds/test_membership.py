@@ -95,7 +95,7 @@ def test_a_renewed_certificate_shows_only_if_the_site_does_not_come_back() -> No
 def test_a_result_is_not_shown_for_the_next_task_of_a_site_that_is_away(
     settled: SiteState, moving: bool, away: str
 ) -> None:
-    site = Member("a", stream="old", state=settled, moving=moving)
+    site = Member("a", stream="old", lines=1, state=settled, moving=moving)
     site.disconnect(1.0)
     site.ask(2.0)
     assert site.shown(2.0) == away
@@ -140,3 +140,10 @@ def test_timers_are_reset_after_an_outage_of_all_sites_alone() -> None:
     assert away.gone_since == 930.0
     reset_lost_timers([away], 1000.0, 20.0)
     assert away.gone_since == 1000.0
+
+
+def test_a_site_with_a_journalled_result_is_not_lost_before_it_has_connected() -> None:
+    site = Member("a")
+    site.settle("Answered")
+    site.ask(5.0)
+    assert site.shown(5.0) == "Absent"

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from fedjob.api.result import JobResult
 from fedjob.api.v1alpha1.reasons import site_remedy
+from fedjob.errors import JobFailed
 
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
@@ -19,6 +20,7 @@ _OVER = State(FALSE, "Finished")
 _MESSAGE_CHARACTERS = 1500
 _SITE_CHARACTERS = 300
 _STARTING = re.compile(rf"(pod \S+) {IS_STARTING}")
+_TOLD_OF_FAILURE = f"exit code {JobFailed.exit_code}: {JobFailed.__name__}"
 # Reasons that explain no failure: the site or server was held back by the hub, was running, or had ended.
 _MUTE = frozenset({"", "Accepted", "NotStarted", "NoSiteYet", "Suspended", "Running", "Finished", "Succeeded"})
 
@@ -34,12 +36,17 @@ def explained(verdict: JobResult, server: State, sites: Sequence[SiteView]) -> J
     parts = [verdict.message] if verdict.message else []
     if server.status == FALSE and server.message and server.reason not in _MUTE and is_news(server):
         parts.append(f"server: {server.reason}: {server.message}"[:_MESSAGE_CHARACTERS])
-    if waiting := [site for site in sites if (site.reason not in _MUTE or _has_restarted(site)) and is_news(site)]:
+    if waiting := [site for site in sites if _may_explain_failure(site) and is_news(site)]:
         parts.append(f"sites: {named(why(site, _SITE_CHARACTERS) for site in waiting)}")
     message = _in_the_past("; ".join(parts))
     causes = sorted(CURABLE & {server.reason, *(site.reason for site in sites)})
     remedies = [text for cause in causes if (text := site_remedy(cause).rstrip(".")) not in message]
     return replace(verdict, message=BEFORE_REMEDY.join((message, *remedies)))
+
+
+def _may_explain_failure(site: SiteView) -> bool:
+    """Return whether a site has reported trouble, other than that its script ended because the job had failed."""
+    return (site.reason not in _MUTE or _has_restarted(site)) and _TOLD_OF_FAILURE not in site.message
 
 
 def _has_restarted(site: SiteView) -> bool:

@@ -50,7 +50,9 @@ def find_news(job: Raw, now: datetime) -> News | None:
 def _describe_end(job: Raw, now: datetime) -> tuple[str, str] | None:
     """Return the mark and the text of a recent end."""
     status = job["status"]
-    if now - datetime.fromisoformat(status["completionTime"]) > _OLDEST_END:
+    ended_at = datetime.fromisoformat(status["completionTime"])
+    is_inherited = ended_at < (moment(job["metadata"].get("creationTimestamp")) or ended_at)  # with an adopted volume
+    if is_inherited or now - ended_at > _OLDEST_END:
         return None
     has_failed, reason, _ = condition(job, "Failed")
     if has_failed == "True":

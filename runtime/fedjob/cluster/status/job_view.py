@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, Condition
+from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, UNAVAILABLE, Condition
 from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import warning_text
 from ...base.text.sanitize import one_line
@@ -190,6 +190,8 @@ def obstacles(job: Raw) -> list[Obstacle]:
             continue
         if reason == "WaitingForSites" and not _ready(job):
             continue  # sites cannot connect before the server is ready
+        if reason == "WaitingForSites" and job["status"].get("state") == UNAVAILABLE:
+            continue  # the condition Progressing names the sites, with a deadline and a remedy
         is_held = any(obstacle.reason in ("WaitingForDecisions", "WaitingForTurn") for obstacle in found)
         if reason == "NoSiteYet" and (is_held or _waits_for_its_turn(job)):
             continue

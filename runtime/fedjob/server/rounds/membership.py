@@ -109,7 +109,8 @@ class Member:
         """Record that the site has been assigned a task."""
         self.stopwatch.note_task(now)
         if self.state in _SETTLED:  # that was its previous task
-            self.state_before, self.state = "Waiting", "Left" if self.left else "Lost"
+            away: SiteState = "Lost" if self.lines else "Absent"  # its result may have come from the journal
+            self.state_before, self.state = "Waiting", "Left" if self.left else away
         elif self.moving:
             return  # it has the task already
         self.asked_at = self.fetched_at = now

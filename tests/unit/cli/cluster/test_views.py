@@ -111,6 +111,12 @@ def test_missing_sites_are_a_cause_only_once_the_server_is_ready() -> None:
     assert [o.reason for o in obstacles(waiting)] == ["WaitingForSites"]
 
 
+def test_an_outage_is_shown_once() -> None:
+    too_few = condition("QuorumReached", "False", "WaitingForSites", "1 of 2 sites connected; missing: b")
+    outage = condition("Progressing", "False", "SiteUnavailable", "waiting until 2030-01-02T00:00:00Z for b")
+    assert [o.reason for o in obstacles(job(too_few, outage, state="SiteUnavailable"))] == ["SiteUnavailable"]
+
+
 def test_every_site_has_a_state_and_a_cause_if_it_does_not_run() -> None:
     page = shown(job())
     rows = {row.split()[0]: row for row in page.splitlines() if row.strip()}

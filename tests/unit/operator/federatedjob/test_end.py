@@ -8,7 +8,11 @@ from typing import Any
 
 import pytest
 
+from fedjob.api.result import JobResult
 from fedjob_operator import names
+from fedjob_operator.controllers.common.conditions import State
+from fedjob_operator.controllers.federatedjob import end
+from fedjob_operator.controllers.federatedjob.sites import SiteView
 from fedjob_operator.names import CLIENT, SERVER
 from fedjob_operator.resources.observed import condition
 
@@ -188,3 +192,12 @@ def test_a_running_server_decides_on_departed_sites(world: Any, state: str, comp
     world.end_pod(world.pods(SERVER)[0], 0, json.dumps({"reason": "RoundsCompleted", "message": ""}))
     world.settle()
     assert conditions(world, key)["Complete"][:2] == ("True", "RoundsCompleted")
+
+
+def test_a_failure_does_not_blame_a_script_that_ended_because_of_it() -> None:
+    told = SiteView("a", False, "Running", "Running", "restarted: pod p ended with exit code 80: JobFailed")
+    crashed = SiteView("b", False, "Running", "Running", "restarted: pod q ended with exit code 1: KeyError")
+    failure = end.explained(
+        JobResult("Failed", "DeadlineExceeded", "too long"), State("True", "Ready"), [told, crashed]
+    )
+    assert failure.message == f"too long; sites: b (Running: {crashed.message})"

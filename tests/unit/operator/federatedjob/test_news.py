@@ -88,6 +88,12 @@ def test_each_recent_end_is_announced_once_and_quotes_no_message():
     assert find_news(job(status=ended), THEN + timedelta(days=2)) is None
 
 
+def test_a_job_does_not_announce_the_end_that_it_has_adopted():
+    adopter = job(status={"completionTime": stamp(THEN)}, Failed="QuorumNotMet")
+    adopter["metadata"]["creationTimestamp"] = stamp(LATER)
+    assert find_news(adopter, LATER) is None
+
+
 def test_a_long_message_names_failures_first():
     ended = {"completionTime": stamp(THEN)}
     jobs = [*(job(status=ended, name=f"j{n}") for n in range(99)), job(status=ended, name="z", Failed="Crashed")]

@@ -157,3 +157,8 @@ def test_a_job_that_asks_to_wait_starts_once_a_site_lifts_its_refusal(world: Any
 def test_a_malformed_request_is_ignored() -> None:
     annotations = {"fedjob.dev/retry": f"a=3,b,c=x,=1,d={'9' * 5000},e=-1"}
     assert retries.read_request({"metadata": {"annotations": annotations}}) == {"a": 3}
+
+
+def test_no_retry_is_requested_of_a_site_that_has_given_up() -> None:
+    site = {"name": "a", "state": "Failed", "reason": "RestartBudgetExhausted", "restarts": 3}
+    assert retries.find_failed_scripts({"status": {"sites": [site]}}) == {}
