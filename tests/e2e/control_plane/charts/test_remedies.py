@@ -25,6 +25,7 @@ from e2e.control_plane.operator.cli.conftest import COMPLETE, place
 from e2e.control_plane.operator.cli.test_results import Hands, volume  # noqa: F401 - a fixture
 from e2e.control_plane.operator.conftest import Kubelet, TheJob
 from e2e.control_plane.operator.test_acceptance import accepted
+from fedjob.api.v1alpha1.retention import CLAIM_UID_ANNOTATION
 from fedjob.server.state import checkpoint
 from fedjob.transport.objects.tensor_file import file_digest, open_tensor_file, read_values, write_values
 from fedjob_operator import names
@@ -309,6 +310,10 @@ def _create_the_job_again(there: Installation) -> None:
     for option, is_complete in (("--adopt", True), ("--start-over", False)):
         for run in there.each(rf"fedjob resume .*{option}"):
             there.plane.kubectl("delete", "federatedjob", "digits", "-n", TEAM, "--cascade=orphan")
+            for list_results in there.each(r"fedjob results list"):
+                assert "digits" in list_results()
+            # Only a restored claim holds up a new job.
+            there.plane.kubectl("annotate", "pvc", "--all", "-n", TEAM, "--overwrite", f"{CLAIM_UID_ANNOTATION}=lost")
             there.admin.create(names.FEDERATED_JOB, TEAM, "digits", spec=JOB)
             there.job.wait("Accepted", "False", "EarlierVolumeFound")
             run()

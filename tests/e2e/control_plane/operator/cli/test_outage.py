@@ -77,6 +77,9 @@ def test_a_job_waits_without_pods_for_a_failed_script_and_ends_with_the_bytes_of
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(pod_processes.running(admin, pod, volume, "-m", "fedjob.server", **config))
         scripts = Scripts(kubelet, stack, volume, address)
+        scripts.until("both scripts", lambda: len(scripts.processes) == 2)
+        # Until this report, the operator takes a failure for one before the first round, and stops the idle server.
+        until("the server's report of a round", lambda: "runningTime" in job.status, CLI_SECONDS)
         scripts.until("the wait", lambda: job.status["state"] == "SiteUnavailable")
         scripts.until("the other site to give up its pod", lambda: not kubelet.live(names.CLIENT))
         shown = fedjob("status", "digits").stdout
