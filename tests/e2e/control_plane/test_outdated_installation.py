@@ -124,10 +124,12 @@ def test_no_script_starts_under_admission_policies_that_reject_the_sites_records
     apply_crds(admin, ROOT)
     grant_rights(admin, ROOT)
 
-    def apply_policy(source):
-        policy = policies(source)[0]
+    def apply_policy(policy):
         path = f"{ADMISSION}/validatingadmissionpolicies/{policy['metadata']['name']}"
-        admin.call("PUT", path, {**admin.call("GET", path), "spec": policy["spec"]})
+        replacement = [{"op": "replace", "path": "/spec", "value": policy["spec"]}]
+        admin.call(
+            "PATCH", path, replacement, "application/json-patch+json"
+        )  # a controller writes its status meanwhile
 
     def rejects_records():
         metadata = {"name": "fj-history.probe", "labels": {names.MANAGED_BY: names.MANAGER}}
@@ -139,13 +141,19 @@ def test_no_script_starts_under_admission_policies_that_reject_the_sites_records
             return "ValidatingAdmissionPolicy" in e.message
         return False
 
-    apply_policy(releases.unpack(releases.V0_2, tmp_path / "0.2"))
+    old_policy = policies(releases.unpack(releases.V0_2, tmp_path / "0.2"))[0]
+    apply_policy(old_policy)
     until("the old policy", rejects_records)
     add_job(admin)
     start("--runtime-image", "example/runtime:1")
+    remedy = "apply the admission policies of the operator"
+    until("the job to name the step", lambda: remedy in str(admin.list(names.FEDERATED_JOB)))
+
+    # That policy also rejects the claims, which have no owner. Without this obstacle, the job gets a server.
+    old_policy["spec"]["matchConstraints"]["resourceRules"][0]["resources"].remove("persistentvolumeclaims")
+    apply_policy(old_policy)
     kubelet = Kubelet(admin, "default")
     kubelet.run(names.SERVER, 1)
-    remedy = "apply the admission policies of the operator"
     until("the SiteJob to name the step", lambda: remedy in str(admin.list(names.SITE_JOB)))
     assert not admin.list(names.JOB, "default", f"{names.ROLE_LABEL}={names.CLIENT}")
 
@@ -155,7 +163,7 @@ def test_no_script_starts_under_admission_policies_that_reject_the_sites_records
 
     until("the policy to say so", lambda: {"AuditNotStored", "SiteKeyRefused"} <= list_reasons())
 
-    apply_policy(ROOT)
+    apply_policy(policies(ROOT)[0])
     until("the script to start", lambda: kubelet.pods(names.CLIENT), 90)
 
 

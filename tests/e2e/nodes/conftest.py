@@ -73,6 +73,12 @@ def cluster(binaries: Path, images: Images) -> Iterator[Cluster]:
 
 
 @pytest.fixture(autouse=True)
+def _blas_as_in_pods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let local runs choose the BLAS kernels that pods choose, as tests compare their bytes."""
+    monkeypatch.delenv("OPENBLAS_CORETYPE", raising=False)
+
+
+@pytest.fixture(autouse=True)
 def _stands(request: pytest.FixtureRequest) -> None:
     """Fail at once, with the end of the log, if a process of the cluster has exited in an earlier test."""
     if "cluster" in request.fixturenames:

@@ -111,7 +111,7 @@ def test_a_pod_runs_a_workflow_of_several_files_with_its_service_account(project
 def test_the_latest_releases_training_image_fails_a_new_job(project, cluster, images, tmp_path):
     image, archive = release_image.write(images, releases.LATEST, tmp_path)
     cluster.import_image(archive)
-    job = fedjob.cluster.connect(TEAM).submit("job.yaml", name="old", set={"trainer.image": image})
+    job = fedjob.cluster.connect(TEAM).submit("job.yaml", name="old", set={"trainer.image": image}, files=["*.py"])
     with pytest.raises(fedjob.JobFailed, match=r"has fedjob 0\.5\.0, but .* needs 0\.6 or later; rebuild"):
         job.wait(JOB_SECONDS)
     job.cancel()

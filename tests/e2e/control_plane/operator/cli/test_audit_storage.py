@@ -80,6 +80,10 @@ def test_logs_that_hang_hold_only_the_starts_of_their_sites(site, other_sites, a
     hanging.add(site.namespace)
     say(admin, site.namespace, "Denied", "0" * 64)
     until("the pod to go", lambda: kubelet.bury() or not [*site.runs(), *kubelet.pods(CLIENT)])
+    until(
+        "the exit to be seen",
+        lambda: "NotStarted" in condition(admin.list(names.SITE_JOB, site.namespace)[0], "Running"),
+    )
     (raw,) = admin.list(names.SITE_JOB, site.namespace)
     admin.patch(names.SITE_JOB, site.namespace, raw["metadata"]["name"], {"spec": {"approval": None}})
     until("the start to be held", site.is_held)
@@ -291,8 +295,16 @@ def test_many_site_jobs_have_each_entry_once_despite_kills_and_lost_responses(
     start_operator(LONG_LEASE)
     admin.call("DELETE", names.FEDERATED_JOB.path(site.namespace))
     until("the ends", lambda: sum(event.startswith("end") for event in site.events()) >= 2 * jobs, 300)
-    expected = {"policy Created": 1, "decision Accepted": 2 * jobs, "start": 2 * jobs, "end Deleted": 2 * jobs}
-    assert collections.Counter(site.events()) == expected
+    events = collections.Counter(site.events())
+    # The new operator may ask for a site's certificate between the deletion of a job and that of its SiteJob.
+    unassigned = events["decision NotAssigned"]
+    expected = {"policy Created": 1, "decision Accepted": 2 * jobs, "start": 2 * jobs}
+    expected |= {
+        "decision NotAssigned": unassigned,
+        "end NotAssigned": unassigned,
+        "end Deleted": 2 * jobs - unassigned,
+    }
+    assert events == collections.Counter(expected)
     assert not verify(site.logs()).problems
     assert condition(admin.get(names.SITE_POLICY, site.namespace, "default"), "Audited")[0] == "True"
 
