@@ -471,7 +471,8 @@ def test_the_best_model_loads_from_mlflow_as_the_final_one_does(
     os.environ["MLFLOW_TRACKING_URI"] = f"sqlite:///{tmp_path}/mlflow.db"
     (tmp_path / "train.py").write_text(SCRIPT)
     best = {"best": {"metric": "val/steps", "goal": "Maximize"}}
-    spec = {"workflow": {"rounds": 2}, "trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}]}
+    workflow = {"rounds": 2, "options": {"evaluate": False}}  # so that the best model is not the final one
+    spec = {"workflow": workflow, "trainer": {"command": ["python", "train.py"]}, "sites": [{"name": "a"}]}
     head = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "best"}}
     reference = export(fedjob.run({**head, "spec": {**spec, "model": best}}).folder, "mlflow:m", "--best")
     import mlflow
