@@ -140,6 +140,7 @@ def test_a_machine_joins_a_suspended_job_with_masks(consortium, site):
     document = describe_job(
         "joined", IMAGE, STEADY, dict.fromkeys(HOSPITALS), workflow={"rounds": rounds}, trainer=slow, privacy=masks
     )
+    document["spec"]["accept"] = [{"reason": "ParticipantsChanged"}]
     with consortium.submit(document) as job:
         place = names.FEDERATED_JOB, TEAM, job.name
         job.round_reached(1)
@@ -147,7 +148,7 @@ def test_a_machine_joins_a_suspended_job_with_masks(consortium, site):
         job.wait("to be suspended", lambda: job.condition("Suspended")[0] == "True")
         earlier_rounds = job.completed_rounds
         sites = [*document["spec"]["sites"], {"name": NAME, "data": DATA}]
-        job.kube.patch(*place, {"spec": {"sites": sites, "workflow": {"quorum": len(sites)}}})
+        job.kube.patch(*place, {"spec": {"sites": sites}})
         job.kube.patch(*place, {"spec": {"suspend": False}})
         job.complete()
         model = load_file(job.run / "model.safetensors")
