@@ -206,7 +206,7 @@ def test_pinned_keys_protect_a_swarm_and_a_script_can_send_its_log(consortium, s
         site.run("apply", site.write_settings(policy={"peers": {"keys": pins}, **_SENDS_LOG}))
         until("the new settings", lambda: site.host.read_log("service").count("Connected") > starts)
 
-    site.gate.let(2)
+    site.gate.let(3)  # with the final evaluation
     workflow = {"type": "Swarm", "rounds": 2}
     document = describe_job("swarm", IMAGE, STEADY, {IN_CLUSTER: None, NAME: DATA}, workflow=workflow)
     expected = train_locally(document, tmp_path)
