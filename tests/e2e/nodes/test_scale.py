@@ -34,7 +34,7 @@ def test_many_sites_train_as_pods_of_one_job(cluster: Cluster, hub: Helm, measur
     took = time.time() - began
     written = job.run / HISTORY_FILE
     history = read_history(written)
-    assert [len(record.contributors) for record in history] == [number] * ROUNDS
+    assert [len(record.contributors) for record in history] == [number] * (ROUNDS + 1), "with the final evaluation"
     came = written.stat().st_mtime - sum(record.seconds for record in history) - began  # until the first round
     detail = {
         "sites": number, "rounds": ROUNDS, "connected_seconds": round(came, 1), "complete_seconds": round(took, 1),
