@@ -14,6 +14,7 @@ from ..controllers.federatedjob import retention
 from ..kube import events
 from ..kube.cache import Store
 from ..kube.cluster import ApiError, Cluster
+from ..kube.lease import LeadershipLost
 from ..resources.keys import Key
 from ..resources.observed import Raw
 from ..resources.plan import Delete, Event, Manifest
@@ -55,6 +56,8 @@ class KeptResults:
             if e.conflict:  # the next look finds what has changed
                 return
             log.warning("cannot update a claim; retrying in %.0f s", _RETRY_SECONDS, extra={**facts, "error": str(e)})
+        except LeadershipLost:
+            raise
         except Exception:  # users can edit a claim, and one must not stop the operator
             log.exception("unexpected error; retrying in %.0f s", _RETRY_SECONDS, extra=facts)
         else:
