@@ -31,6 +31,16 @@ def site(consortium, request):
         yield made
 
 
+@pytest.fixture
+def changing_participants(consortium):
+    """The part of a policy that lets a masked job change its sites. The hospitals in the cluster have it."""
+    admin, place = consortium.cluster.admin, (names.SITE_POLICY, TEAM, "default")
+    allowed = {"limits": {"exchange": {"accept": ["ParticipantsChanged"]}}}
+    admin.patch(*place, {"spec": allowed})
+    yield allowed
+    admin.patch(*place, {"spec": {"limits": {"exchange": {"accept": None}}}})
+
+
 def with_engines(*engines):
     return pytest.mark.parametrize("site", engines, indirect=True)
 
@@ -132,8 +142,8 @@ def test_slurm_gives_a_task_its_gpu_and_cancels_it_when_its_round_closes(consort
 
 @with_engines("Slurm")
 @pytest.mark.timeout(1500)
-def test_a_machine_joins_a_suspended_job_with_masks(consortium, site):
-    site.join()
+def test_a_machine_joins_a_suspended_job_with_masks(consortium, site, changing_participants):
+    site.join(policy=changing_participants)
     rounds, masks = 6, {"secureAggregation": "Masks"}
     site.gate.let(rounds)
     slow = {"env": [{"name": "ROUND_SECONDS", "value": "5"}]}
