@@ -51,7 +51,8 @@ def _describe_end(job: Raw, now: datetime) -> tuple[str, str] | None:
     """Return the mark and the text of a recent end."""
     status = job["status"]
     ended_at = datetime.fromisoformat(status["completionTime"])
-    is_inherited = ended_at < (moment(job["metadata"].get("creationTimestamp")) or ended_at)  # with an adopted volume
+    created_at = moment(job["metadata"].get("creationTimestamp"))
+    is_inherited = created_at is not None and ended_at < created_at  # with an adopted volume
     if is_inherited or now - ended_at > _OLDEST_END:
         return None
     has_failed, reason, _ = condition(job, "Failed")
