@@ -25,7 +25,6 @@ import console_lists
 import deltas
 import disk
 import empty_round
-import encryption
 import far_round
 import gateway
 import high_latency
@@ -84,7 +83,6 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "disk": disk.measure,
     "traffic": traffic.measure,
     "aggregators": aggregators.measure,
-    "encryption": encryption.measure,
     "secure-aggregation": secure_aggregation.measure,
     "simulation": simulation.measure,
     "boosted-trees": boosted_trees.measure,
