@@ -52,7 +52,8 @@ with fedjob.init():
 # BUG
         model.params["w"] *= np.float32(1 + ord(site[-1]) / 1000)
         model.params["w"] += np.float32(model.current_round / 7)
-        (output / "last-round.txt").write_text(str(model.current_round + 1))
+        if fedjob.is_train():
+            (output / "last-round.txt").write_text(str(model.current_round + 1))
         fedjob.send(fedjob.FLModel(params=model.params, meta={"num_examples": len(site)}))
         del model
 """
@@ -181,9 +182,9 @@ def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path
         write_job(home, joined=True)
         study.follow("Add a site and resume")
         assert study.taken("scans.safetensors") == first
-        assert [len(record.contributors) for record in job.records()] == [2] * (FAILS_IN - 1) + [3] * (
-            ROUNDS - FAILS_IN + 1
-        )
+        *rounds, evaluation = (len(record.contributors) for record in job.records())
+        assert rounds == [2] * (FAILS_IN - 1) + [3] * (ROUNDS - FAILS_IN + 1)
+        assert evaluation == 3
 
         study.follow("Find the model at the hospital", at_hospital=True)
         assert study.taken("results/model.safetensors") == first
@@ -191,7 +192,8 @@ def test_a_study_outlives_its_first_job(binaries: Path, images: Images, tmp_path
         [assigned] = far.admin.list(SITE_JOB, NAMESPACE)
         told = assigned["status"]["progress"]
         assert (told["rounds"], assigned["status"]["outputs"]["modelDigest"]) == (ROUNDS, first)
-        assert [told[each] // (MIB << 20) for each in ("bytesSent", "bytesReceived")] == [ROUNDS, ROUNDS + 2]
+        downloads = ROUNDS + 3  # with the failed round, the final evaluation and the delivered model
+        assert [told[each] // (MIB << 20) for each in ("bytesSent", "bytesReceived")] == [ROUNDS, downloads]
 
         write_job(home, joined=True, bug=True)
         study.follow("Start the next job from this one")
