@@ -1669,6 +1669,15 @@ spec:
                     description: Name of the person who decided.
                     type: string
                     maxLength: 253
+                  after:
+                    description: 'The end of the study''s approval that the person knew of, from status.decidedBy.studyEnded. A withdrawal or
+                      an expiry also ends the earlier approvals of the study''s single jobs. Default: none. Allowed: an RFC 3339 time, such as
+                      2026-01-31T12:00:00Z.'
+                    type: string
+                    minLength: 20
+                    maxLength: 35
+                    pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                    format: date-time
             x-kubernetes-validations:
             - rule: self.trustDomain == oldSelf.trustDomain && self.site == oldSelf.site && self.job.uid == oldSelf.job.uid && self.job.name ==
                 oldSelf.job.name && self.job.__namespace__ == oldSelf.job.__namespace__
@@ -1859,16 +1868,24 @@ spec:
                     description: Whether the job is accepted because of a person's approval.
                     type: boolean
                   study:
-                    description: 'ID of the study approval that covers the job, if any. Allowed: lower-case letters, digits and ''-'', starting
-                      and ending with a letter or digit.'
+                    description: 'ID of the study approval under which it runs. Allowed: lower-case letters, digits and ''-'', starting and ending
+                      with a letter or digit.'
                     type: string
                     minLength: 1
                     maxLength: 63
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   by:
-                    description: Who approved that study.
+                    description: Who approved the job, if it runs under a study.
                     type: string
                     maxLength: 253
+                  studyEnded:
+                    description: 'When an approval of the job''s study has ended, if the job waits since then. Allowed: an RFC 3339 time, such
+                      as 2026-01-31T12:00:00Z.'
+                    type: string
+                    minLength: 20
+                    maxLength: 35
+                    pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
+                    format: date-time
               signedBy:
                 description: Who asks for the job, if the matching rule has from.issuers and so has verified it.
                 type: object

@@ -1228,10 +1228,12 @@ spec:
                       - Automatic
                       default: Manual
                     studyApproval:
-                      description: 'Whether a person may approve all jobs of a study at once (spec.study.scope). Default: Allow.'
+                      description: 'Whether a person may approve all jobs of a study at once (spec.study.scope). Allow excludes Statistics and
+                        Regression, as the difference between two results can describe one record; AllowDifferencing includes them. Default: Allow.'
                       type: string
                       enum:
                       - Allow
+                      - AllowDifferencing
                       - Forbid
                     publish:
                       description: 'Whether the hub and the rule''s namespaces see its name, images, workflows and approval. Default: false.'

@@ -125,7 +125,7 @@ class SitePages:
         policy = await site.get_policy()
         others = [entry.job for entry in await self.source.list_entries()]
         earlier = [] if visit.is_refresh else await read_earlier(site, job)
-        register = await site.read_studies() if job.has_scope else None
+        register = await site.read_studies() if job.study_title else None
         found = await asyncio.to_thread(review, job, policy, site.read_time(), others, earlier, register)
         # Repeated with every refresh, so that the page shows whether the script could be stopped.
         stop_remedy = await enforce_denial(site, job)
@@ -229,6 +229,8 @@ def _build_patch(visit: Visit, job: StoredJob, state: State) -> answers.Patch | 
         raise answers.JobChangedError
     if form.get("decision") == "Approved":
         has_seen_denial = form.get("seen") == _identify_decision(state)
+        if state.study_ended and not has_seen_denial:
+            raise answers.StudyEndedError
         return answers.approve(job, state, digest, by, lifts_denial=has_seen_denial)
     if form.get("decision") == "Denied":
         return answers.deny(job, state, digest, by, _read_reason(form.get("reason", "")))
@@ -236,8 +238,8 @@ def _build_patch(visit: Visit, job: StoredJob, state: State) -> answers.Patch | 
 
 
 def _identify_decision(state: State) -> str:
-    """Return a text that changes with the decision on a job, so that a form lifts only the denial that it has shown."""
-    return hashlib.sha256(repr(state.decided).encode()).hexdigest()
+    """Return a text that changes with the decision on a job, so that a form overrides only what it has shown."""
+    return hashlib.sha256(repr((state.decided, state.study_ended)).encode()).hexdigest()
 
 
 def _read_reason(given: str) -> str:
@@ -262,6 +264,9 @@ def _describe_refusal(error: answers.AnswerError, job: StoredJob) -> Problem:
         return Problem(409, "Nothing was approved", "The job has ended, so it needs no decision.", link=link)
     if isinstance(error, answers.JobDeniedError):
         advice = "A colleague has denied the job since you opened it. Read their reason before you decide."
+        return Problem(409, "Nothing was approved", advice, link=link)
+    if isinstance(error, answers.StudyEndedError):
+        advice = "The approval of its study has ended since you opened the job. Read why before you decide."
         return Problem(409, "Nothing was approved", advice, link=link)
     advice = "It is no longer the job that you have read, so your decision was not recorded. Read it again."
     return Problem(409, "The job has changed", advice, link=link)

@@ -49,6 +49,8 @@ OUTBOUND_LABELS: Final = {
     "Metrics": "Scores, such as accuracy",
     "Errors": "Error messages",
     "Script log": "The program's printed output",
+    "Total ε": "Greatest total ε",
+    "Differencing": "Comparing its jobs",
 }
 
 _TERMS: Final = {

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from fedjob.trust.approvals.register import NAME, Register, read_register
+from fedjob.trust.approvals.stored import StoredJob
 
 from .. import names
 from ..kube.cache import Store
@@ -53,7 +54,11 @@ class Studies:
     async def complete(self, seen: ObservedSite) -> ObservedSite:
         """Return a snapshot with the site's register if its job needs that. Raises ApiError."""
         namespace = seen.raw["metadata"]["namespace"]
-        if "scope" not in (seen.raw["spec"].get("study") or {}) or seen.policy is None:
+        job = StoredJob(seen.raw)
+        # A job without a scope creates no register, but a decision on a study of its title reaches it.
+        has_register = namespace in self.cached or self.store.uid(names.CONFIG_MAP.name, namespace, NAME)
+        needs_register = job.has_scope or (job.study_title and has_register)
+        if not needs_register or seen.policy is None:
             return replace(seen, studies=None)
         if namespace not in self.cached:
             await self._refresh(namespace)

@@ -3,20 +3,25 @@
 import copy
 import json
 import random
+import re
 from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 from pydantic import ValidationError
 
-from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api import JobSpec, PolicySpec, SiteJobSpec
+from fedjob.api import Site as JobSite
+from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.api.v1alpha1.study import Variation
+from fedjob.cli.approvals.review_text import render_review
 from fedjob.cluster.control.study_scope import count_approvals, declare_scope, list_outliers
 from fedjob.jobfile import validate
 from fedjob.jobfile.job_series import SeriesOptions, plan_series
 from fedjob.trust.approvals import proposal, scope
 from fedjob.trust.approvals.register import Register, Withdrawal, read_register
-from fedjob.trust.approvals.stored import StoredJob
+from fedjob.trust.approvals.review import review
+from fedjob.trust.approvals.stored import StoredJob, StoredPolicy
 from fedjob.trust.policy.decision import decide
 from fedjob_operator.controllers.sitejob.studies import apply_approvals
 from fedjob_operator.resources import link
@@ -86,7 +91,7 @@ def test_only_declared_changes_stay_covered():
     register = register._update(register.approvals[0], template=scope.dump(proposal.reduce(parsed)))
     declared = {("trainer", "env", 0, "value"): ("0", "1", "2"), ("workflow", "seed"): range(10)}
     # These name one job, or change while it runs.
-    free = {"server", "suspend", "authorities", "deliverModel", "token", "approval", "restarts.forgiven"}
+    free = {*scope.UNCOMPARED, "suspend", "authorities", "approval", "restarts.forgiven"} - {"job"}
     free |= {"job.name", "job.uid", "job.attempt", "job.earlierRounds"}
     others = [
         None,
@@ -220,6 +225,72 @@ def test_the_terms_have_the_greatest_epsilon_and_what_a_baseline_reveals():
     terms = proposal.describe(approval, None, NOW)
     assert (terms.epsilon, terms.delta) == (15, pytest.approx(3e-5))
     assert "reads this site's own results (no secure aggregation)" in [each.text for each in terms.baseline]
+
+
+TABLE = {"type": "Statistics", "rounds": 1, "options": {"features": [{"name": "age"}]}}
+FIT = {"type": "Regression", "options": {"family": "Linear", "outcome": "y", "predictors": [{"name": "x"}]}}
+
+
+def show(spec, policy):
+    found = review(assign(spec), StoredPolicy(policy), NOW, register=Register(version="1"))
+    return " ".join(render_review(found, 120, is_full=False).split())
+
+
+@pytest.mark.parametrize("workflow", [TABLE, FIT], ids=["Statistics", "Regression"])
+@pytest.mark.parametrize("vary", [VARY, None], ids=["variables", "names"])
+def test_jobs_that_can_be_subtracted_share_an_approval_only_if_the_rule_allows_it(workflow, vary):
+    spec = describe(declared={"vary": vary}, workflow=workflow)
+    site = Site(spec, workflows=[workflow["type"]], studyApproval="AllowDifferencing")
+    assert site.judge(spec).reason == "Accepted"
+    assert "subtracting their results gives that record's values" in show(spec, site.policy)
+
+    site.policy = PolicySpec.model_validate({"rules": [MANUAL | {"workflows": [workflow["type"]]}]})
+    assert site.judge(spec).reason == "NeedsApproval"
+    assert "Approval only for this job: the difference between" in show(spec, site.policy)
+
+
+@pytest.mark.parametrize(
+    ("rounds", "most"), [({"values": ["3", "5e1"]}, "50"), ({"min": 1, "max": 1e12}, "1,000,000,000,000")]
+)
+def test_the_review_describes_the_strongest_job_of_a_study(rounds, most):
+    vary = [{"field": scope.EPSILON, "values": ["1", "6"]}, {"field": "workflow.rounds", **rounds}]
+    fields = {"privacy": {"differential": NOISE | {"epsilon": 1}}, "workflow": {"rounds": 3}, "data": "scans"}
+    spec = describe(declared={"vary": vary, "maxJobs": 4, "baseline": True}, **fields)
+    policy = {
+        "rules": [MANUAL | {"data": ["scans"]}],
+        "data": [{"name": "scans", "claim": "scans", "budget": "ct"}],
+        "budgets": [{"name": "ct", "epsilon": 8}],
+        "pods": {"stateClaim": "state"},
+    }
+    page = show(spec, PolicySpec.model_validate(policy))
+    assert f"FedAvg, up to {most} rounds" in page
+    assert f"in each of {most} rounds" in page
+    assert "Baselines any of the jobs may train on this site's data alone" in page
+    assert "ε 6 at δ 1e-05 over the whole job" in page
+    assert "at most ε 24 at δ 4e-05, with up to ε 6 for each job" in page
+    assert "the total is 3 times the site's budget ct, which allows ε 8" in page
+    assert not re.search(r"\b3 rounds|ε 1\b", page)
+
+
+def test_the_terms_name_every_field_of_a_job_that_never_reaches_a_site():
+    named = {
+        "the initial model": {"initial", "masterWeights", "rounding", "best"},
+        "the hub's server": {"server"},
+        "of the other sites": {"required"},
+        "whether the sites get the final model": set(),
+        "deadlines and the handling of failures": {
+            *("failurePolicy", "startWhen", "startDeadlineSeconds", "activeDeadlineSeconds", "resumeAfterAttempt"),
+            *("ttlSecondsAfterFinished", "cleanPodPolicy"),
+        },
+        "where the results go": {"tracking", "trackedParameters"},
+    }
+    parts = JobSpec, JobSpec.model_fields["model"].annotation, JobSite
+    written = {field.alias for part in parts for field in part.model_fields.values()}
+    assigned = {field.alias for part in (SiteJobSpec, AssignedTrainer) for field in part.model_fields.values()}
+    renamed = {"model", "name", "args", "evaluateOnly", "deliver"}
+    assert written - (assigned - {"server"}) - renamed == set().union(*named.values())
+    unfixed = "; ".join(scope.list_unfixed(SiteJobSpec.model_validate(describe())))
+    assert [words for words in named if words not in unfixed] == []
 
 
 def test_a_full_register_drops_only_ended_approvals_and_a_damaged_one_approves_nothing():

@@ -73,8 +73,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
         return NOTHING  # reading the ledger queues the SiteJob
     coverage = studies.apply_approvals(seen, spec, decision, now)
     decision = coverage.decision
-    deciding_rule = decided_by(decision, coverage.approval)
-    seen = replace(seen, decided_by=deciding_rule, signed_by=signed_by(decision), cost=cost(decision))
+    seen = replace(seen, decided_by=decided_by(coverage), signed_by=signed_by(decision), cost=cost(decision))
     accepted = State(*decision.verdict)
     if coverage.counting is not None:
         return phases.plan_uncounted(seen, accepted, coverage.counting, now)

@@ -46,15 +46,11 @@ def _may_keep_running(seen: ObservedSite, now: datetime) -> bool:
 
 
 def _has_lost_consent(seen: ObservedSite, now: datetime) -> bool:
-    """Return whether a person has denied the job, or the study approval under which it was accepted has ended."""
+    """Return whether a person has denied the job, or an approval of its study has ended."""
     decided = seen.site_job["spec"].get("approval") or {}
     if decided.get("decision") == "Denied":
         return True
-    study = StoredJob(seen.site_job).study_approval
-    if study is None:
-        return False
-    approval = seen.studies.find(study) if seen.studies else None
-    return approval is None or approval.find_state(now) != "Approved"
+    return (seen.studies or Register()).has_revoked(StoredJob(seen.site_job), now)
 
 
 def plan_uncounted(seen: ObservedSite, waiting: State, counting: Register, now: datetime) -> Plan:

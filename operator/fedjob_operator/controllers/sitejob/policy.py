@@ -8,13 +8,13 @@ from typing import Any
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume
-from fedjob.trust.approvals.register import StudyApproval
 from fedjob.trust.policy.budgets import rounded_up
 from fedjob.trust.policy.decision import Decision, decide
 
 from ... import names
 from ...resources.observed import Raw
 from ..common.conditions import FALSE, State
+from .studies import Coverage
 
 
 def judge(
@@ -58,16 +58,16 @@ def cost(decision: Decision) -> dict[str, Any] | None:
     return {"name": quote.budget.name, "cost": rounded_up(quote.cost, 4), **total, "charged": quote.paid}
 
 
-def decided_by(decision: Decision, study: StudyApproval | None = None) -> dict[str, Any] | None:
+def decided_by(coverage: Coverage) -> dict[str, Any] | None:
     """Return status.decidedBy: the rule that allows the job, or that requires an approval for it."""
-    reason = decision.verdict.reason
-    if decision.rule is None or reason not in ("Accepted", "NeedsApproval"):
+    rule, reason = coverage.decision.rule, coverage.decision.verdict.reason
+    if rule is None or reason not in ("Accepted", "NeedsApproval"):
         return None
-    if study is not None:
-        return {"rule": decision.rule.name, "approved": True, "study": study.id} | (
-            {"by": study.by} if study.by else {}
-        )
-    return {"rule": decision.rule.name, "approved": reason == "Accepted" and decision.rule.approval != "Automatic"}
+    is_approved = reason == "Accepted" and rule.approval != "Automatic"
+    fields: dict[str, Any] = {"rule": rule.name, "approved": is_approved, "studyEnded": coverage.ended}
+    if coverage.approval is not None:
+        fields |= {"approved": True, "study": coverage.approval.id, "by": coverage.approver}
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def signed_by(decision: Decision) -> dict[str, str] | None:

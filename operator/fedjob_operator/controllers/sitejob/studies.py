@@ -1,4 +1,4 @@
-"""Whether the approval of a study stands for the approval of a job.  PURE"""
+"""How the decisions on a study change the policy's decision on one of its jobs.  PURE"""
 
 from __future__ import annotations
 
@@ -8,52 +8,91 @@ from datetime import datetime
 
 from fedjob.api import SiteJobSpec
 from fedjob.base.text.sanitize import one_line
+from fedjob.trust.approvals import scope
 from fedjob.trust.approvals.register import Register, StudyApproval, mark
+from fedjob.trust.approvals.state import ACCEPTED, NEEDS_APPROVAL
 from fedjob.trust.approvals.stored import StoredJob
+from fedjob.trust.policy.approval import request_again, word
 from fedjob.trust.policy.decision import Decision
 from fedjob.trust.policy.verdict import Verdict
 
-from ...resources.observed import ObservedSite
+from ...resources.observed import ObservedSite, stamp
 from . import script_run
 
 
 @dataclass(frozen=True)
 class Coverage:
-    """approval: the one that has counted the job. counting: the register to store so that one has."""
+    """A decision, and the part that the job's study has in it.
+
+    approval: the one under which the job runs. approver: who has approved the job, alone or with that study.
+    ended: when an approval of the study has ended, if the job waits since then.
+    counting: the register to store so that an approval has counted the job.
+    """
 
     decision: Decision
     approval: StudyApproval | None = None
+    approver: str | None = None
+    ended: str | None = None
     counting: Register | None = None
 
 
 def apply_approvals(seen: ObservedSite, spec: SiteJobSpec, decision: Decision, now: datetime) -> Coverage:
-    """Return the decision on a job under the site's approved studies. Only a job that lacks nothing else qualifies."""
-    if seen.studies is None or not _is_eligible(spec, decision):
+    """Return the decision on a job under the site's decisions on its study."""
+    # 1. A refusal by the policy and a denial outrank any study.
+    register, rule = seen.studies, decision.rule
+    if register is None or rule is None or decision.verdict.reason not in (ACCEPTED, NEEDS_APPROVAL):
         return Coverage(decision)
 
-    who = decision.matches[-1].who
-    approvals = seen.studies.select(spec, who.name or None, who.issuer or None)
+    # 2. A job that cannot start a script again keeps the verdict under which it ran.
     job = StoredJob(seen.site_job)
-    # Neither can start a script, so they keep their verdict and use no place.
     is_over = (job.has_ended and spec.suspend) or script_run.has_finished(seen, spec.job.attempt)
-    if counted := _find_count(approvals, job, now, is_over=is_over):
-        return Coverage(_accept(decision, counted), counted)
-    if is_over or not approvals:
-        return Coverage(decision)
+    if is_over and decision.verdict.reason == job.condition("Accepted").get("reason") == ACCEPTED:
+        return Coverage(decision, register.find(job.study_approval), job.status.get("decidedBy", {}).get("by"))
 
-    for approval in approvals:
-        if not approval.explain_closure(now):
-            return Coverage(decision, counting=seen.studies.count(approval, job))
-    message = f"the study's approval {one_line(approvals[-1].explain_closure(now), 400)}; {decision.verdict.message}"
-    return Coverage(replace(decision, verdict=decision.verdict._replace(message=message)))
+    # 3. An Automatic rule needs no approval, unless a person has withdrawn the study.
+    if rule.approval == "Automatic":
+        if not register.is_withdrawn(job):
+            return Coverage(decision)
+        rule = rule.model_copy(update={"approval": "Manual"})
+        decision = replace(decision, rule=rule, verdict=word(rule, spec, seen.kept_approval))
+
+    # 4. The end of a study's approval also ends the earlier approval of a single job.
+    end = register.find_end(job, now)
+    ended = stamp(end) if end else None
+    if ended:
+        decision = replace(decision, verdict=request_again(rule, spec, ended))
+    if decision.verdict.reason == ACCEPTED:
+        assert spec.approval is not None
+        return Coverage(decision, _find_pinning(register, job, now), spec.approval.by)
+
+    # 5. Without an approval of its own, the job needs a place in one of its study.
+    covering = _select_covering(register, spec, decision)
+    if counted := _find_count(covering, job, now, is_over=is_over):
+        return Coverage(_accept(decision, counted), counted, counted.by)
+    if not is_over and (with_room := next((each for each in covering if not each.explain_closure(now)), None)):
+        return Coverage(decision, ended=ended, counting=register.count(with_room, job))
+    return Coverage(_explain_wait(decision, covering or register.list_for(job), now), ended=ended)
 
 
-def _is_eligible(spec: SiteJobSpec, decision: Decision) -> bool:
-    if decision.rule is None or decision.rule.study_approval == "Forbid":
-        return False
+def _find_pinning(register: Register, job: StoredJob, now: datetime) -> StudyApproval | None:
+    """Return the approval in force that has pinned the image of a job which has its own approval."""
+    image = scope.pin_image(job.spec).trainer.image
+    for approval in reversed(register.list_for(job)):
+        is_in_force = approval.find_state(now) == "Approved"
+        if is_in_force and approval.spec and scope.pin_image(approval.spec).trainer.image == image:
+            return approval
+    return None
+
+
+def _select_covering(register: Register, spec: SiteJobSpec, decision: Decision) -> list[StudyApproval]:
+    """Return the approvals that may stand for that of the job, including those that have ended."""
+    assert decision.rule is not None
     # Whatever its digest: else the hub could lift a denial by choosing another value of the study.
     was_denied = spec.approval is not None and spec.approval.decision == "Denied"
-    return decision.verdict.reason == "NeedsApproval" and not was_denied
+    if was_denied or scope.explain_prohibition(decision.rule, spec):
+        return []
+    who = decision.matches[-1].who
+    return register.select(spec, who.name or None, who.issuer or None)
 
 
 def _find_count(
@@ -70,4 +109,13 @@ def _find_count(
 def _accept(decision: Decision, approval: StudyApproval) -> Decision:
     assert decision.rule is not None
     message = f"rule {decision.rule.name}, approved by {approval.by or 'a person'} with the study {approval.id}"
-    return replace(decision, verdict=Verdict("True", "Accepted", message))
+    return replace(decision, verdict=Verdict("True", ACCEPTED, message))
+
+
+def _explain_wait(decision: Decision, approvals: Sequence[StudyApproval], now: datetime) -> Decision:
+    """Return a decision whose message begins with why the last of these approvals takes no job, if it does not."""
+    closure = approvals[-1].explain_closure(now) if approvals else ""
+    if not closure:
+        return decision
+    message = f"the study's approval {one_line(closure, 400)}; {decision.verdict.message}"
+    return replace(decision, verdict=decision.verdict._replace(message=message))

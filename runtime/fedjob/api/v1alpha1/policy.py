@@ -638,9 +638,11 @@ class Rule(Part):
         description="How a matching job is approved. Manual: by a person, with `fedjob approve`. "
         "Automatic: immediately.",
     )
-    study_approval: Literal["Allow", "Forbid"] | None = Field(
+    study_approval: Literal["Allow", "AllowDifferencing", "Forbid"] | None = Field(
         default=None,
-        description="Whether a person may approve all jobs of a study at once (spec.study.scope). Default: Allow.",
+        description="Whether a person may approve all jobs of a study at once (spec.study.scope). Allow excludes "
+        "Statistics and Regression, as the difference between two results can describe one record; "
+        "AllowDifferencing includes them. Default: Allow.",
     )
     publish: bool | None = Field(
         default=None,

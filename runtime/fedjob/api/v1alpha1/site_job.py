@@ -115,6 +115,11 @@ class Approval(Part):
         "the message of the Accepted condition. A changed assignment needs a new decision.",
     )
     by: str | None = Field(default=None, max_length=253, title="text", description="Name of the person who decided.")
+    after: Timestamp | None = Field(
+        default=None,
+        description="The end of the study's approval that the person knew of, from status.decidedBy.studyEnded. A "
+        "withdrawal or an expiry also ends the earlier approvals of the study's single jobs. Default: none.",
+    )
 
 
 class SiteJobSpec(Part):
@@ -235,8 +240,13 @@ class DecidingRule(Part):
 
     rule: DnsLabel = Field(description="Name of the rule.")
     approved: bool = Field(description="Whether the job is accepted because of a person's approval.")
-    study: DnsLabel | None = Field(default=None, description="ID of the study approval that covers the job, if any.")
-    by: str | None = Field(default=None, max_length=253, title="text", description="Who approved that study.")
+    study: DnsLabel | None = Field(default=None, description="ID of the study approval under which it runs.")
+    by: str | None = Field(
+        default=None, max_length=253, title="text", description="Who approved the job, if it runs under a study."
+    )
+    study_ended: Timestamp | None = Field(
+        default=None, description="When an approval of the job's study has ended, if the job waits since then."
+    )
 
 
 class SiteJobStatus(Status):

@@ -39,6 +39,7 @@ class Outcome:
 
     digest: that the decision is for. is_recorded: this command has changed the SiteJob.
     was_running, had_ended: before the decision. summary: of the job afterwards; None if its SiteJob is gone.
+    study_in_force: the ID of an approval of the job's study that has not ended.
     """
 
     job: str
@@ -48,6 +49,7 @@ class Outcome:
     was_running: bool
     had_ended: bool
     summary: Summary | None
+    study_in_force: str | None
 
 
 def approve(request: Request, *, lifts_denial: bool) -> int:
@@ -64,6 +66,8 @@ def approve(request: Request, *, lifts_denial: bool) -> int:
     except answers.JobDeniedError:
         how = "add --lift-denial" if request.digest else "run this command again"
         refuse(f"nothing was approved: {request.name} has been denied; to lift the denial, {how}", EXIT_CLUSTER)
+    except answers.StudyEndedError:
+        refuse("nothing was approved: the study's approval has just ended; run this command again", EXIT_CLUSTER)
     except answers.JobChangedError:
         refuse(f"nothing was approved: {_explain_change(request)}", EXIT_CLUSTER)
     return _report(request, outcome)
@@ -85,6 +89,8 @@ def _approve(request: Request, *, lifts_denial: bool) -> Outcome:
         _ask(request, shown, f"{action} {shown.job} at site {shown.site}? The hub is told your user name.", "approved")
 
     def approve_shown(job: StoredJob, state: State, by: str | None) -> answers.Patch | None:
+        if state.study_ended != shown.state.study_ended:
+            raise answers.StudyEndedError
         has_seen_denial = state.decided == shown.state.decided
         patch = answers.approve(job, state, shown.digest, by, lifts_denial=has_seen_denial)
         if patch is not None and not is_needed:
@@ -104,7 +110,12 @@ def deny(request: Request, reason: str, *, asks: bool) -> int:
         outcome = _deny(request, reason, asks=asks)
     except answers.JobChangedError:
         refuse(f"nothing was denied: {_explain_change(request)}; to deny it unseen, use only --yes", EXIT_CLUSTER)
-    return _report(request, outcome)
+    code = _report(request, outcome)
+    if outcome.study_in_force:
+        withdrawal = f"{request.place.write_command('deny', outcome.study_in_force)} --reason TEXT"
+        note = "the approval of its study stays in force, and can cover this job if it is submitted again"
+        say(f"{note}; to withdraw it: {withdrawal}", err=True)
+    return code
 
 
 def _deny(request: Request, reason: str, *, asks: bool) -> Outcome:
@@ -157,6 +168,8 @@ async def _record_and_wait(
 ) -> Outcome:
     by = await site.look_up_user()
     policy = await site.get_policy()
+    versions = (await site.read_studies()).list_for(job) if job.has_scope else []
+    study_in_force = next((each.id for each in versions if each.find_state(site.read_time()) == "Approved"), None)
 
     def summarize_now(current: StoredJob) -> Summary:
         return summarize(current, policy, site.read_time())
@@ -171,7 +184,9 @@ async def _record_and_wait(
         await _enforce(site, judged)
         judged = await _await_operator(site, judged, timeout_seconds - first_seconds)
     summary = None if judged is None else summarize_now(judged)
-    return Outcome(stored.job, decision, stored.digest, is_recorded, before.is_running, before.has_ended, summary)
+    return Outcome(
+        stored.job, decision, stored.digest, is_recorded, before.is_running, before.has_ended, summary, study_in_force
+    )
 
 
 async def _await_operator(site: Site, job: StoredJob, seconds: int) -> StoredJob | None:

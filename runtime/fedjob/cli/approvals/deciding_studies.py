@@ -23,8 +23,8 @@ def find_proposal(request: Request) -> tuple[StoredJob, Review, Terms] | None:
             return None
         await await_verdict(site, job, studies.OPERATOR_SECONDS)  # it may just have arrived
         job, shown = await showing.read_review(site, name=job.name)
-        terms = shown.study_approval
-        return (job, shown, terms) if terms and terms.digest and request.digest in (None, terms.digest) else None
+        terms = shown.proposal
+        return (job, shown, terms) if terms and request.digest in (None, terms.digest) else None
 
     return request.place.run(read, decides=True)
 

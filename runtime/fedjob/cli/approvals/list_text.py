@@ -12,10 +12,12 @@ from pydantic.alias_generators import to_camel
 
 from ...base.text.formatting import plural, seconds_text
 from ...base.text.reveal import reveal
+from ...trust.approvals.extent import sum_epsilon
 from ...trust.approvals.history import Record
 from ...trust.approvals.proposal import Terms
 from ...trust.approvals.review import Summary
 from ...trust.approvals.state import ACCEPTED, Submitter
+from ...trust.approvals.stored import StoredJob
 from ...trust.policy.budgets import shown
 from ..cluster import table
 
@@ -26,22 +28,21 @@ _MOST_STUDY_CHARACTERS: Final = 80
 def render_list(
     summaries: Sequence[Summary],
     now: datetime,
-    group_sizes: Mapping[str, int] | None = None,
+    groups: Mapping[str, Sequence[StoredJob]] | None = None,
     withdrawn: Collection[str] = (),
 ) -> str:
     """Return a row for each job. The submitter comes last, where its text cannot pass for another column.
 
-    group_sizes: the number of waiting jobs that a SiteJob stands for, by its name. withdrawn: the SiteJobs whose study
-    has lost its approval.
+    groups: see `group_by_study`. withdrawn: the SiteJobs whose study has lost its approval.
     """
     has_namesakes = len({each.job for each in summaries}) < len(summaries)
     rows = [["JOB", "SITEJOB", "SITE", "STATE", "AGE", "WORKFLOW", "DATA", "COST", "SUBMITTER"]]
     for each in summaries:
         age = _format_age(max(int((now - each.created).total_seconds()), 0))
-        what = [each.workflow, each.data_name or "-", _describe_cost(each)]
-        size = (group_sizes or {}).get(each.site_job)
+        group = (groups or {}).get(each.site_job, ())
+        what = [each.workflow, each.data_name or "-", _describe_cost(each, group)]
         kind = "withdrawn study" if each.site_job in withdrawn else "study"
-        state = _name_state(each) + (f" ({kind}, {plural(size, 'job')})" if size else "")
+        state = _name_state(each) + (f" ({kind}, {plural(len(group), 'job')})" if group else "")
         rows.append([each.job, each.site_job, each.site, state, age, *what, _name_submitter(each.submitter)])
     if not has_namesakes:
         rows = [[job, *rest] for job, _, *rest in rows]
@@ -94,9 +95,11 @@ def _name_state(summary: Summary) -> str:
     return word if state.is_confirmed else f"{word} (unconfirmed)"
 
 
-def _describe_cost(summary: Summary) -> str:
+def _describe_cost(summary: Summary, group: Sequence[StoredJob]) -> str:
     if summary.cost is None:
         return "unknown" if summary.why_policy_unknown else "-"
+    if group and (total := sum_epsilon(group[0].spec)) is not None:
+        return f"up to ε {shown(total)}"
     return "unknown" if summary.cost.epsilon is None else f"ε {shown(summary.cost.epsilon)}"
 
 

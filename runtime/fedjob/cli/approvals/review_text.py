@@ -75,12 +75,13 @@ def _add_job(page: Page, review: Review) -> None:
     page.add_heading("Job")
     page.add_row("Name", f"{review.job} of the hub {review.hub}")
     page.add_rows("State", list(_describe_state(page, review.state)))
-    if review.study_approval is not None and review.study_approval.earlier:
-        page.add_row("EARLIER", f"the last approval of this study {review.study_approval.earlier}")
+    if review.earlier:
+        page.add_row("EARLIER", f"the last approval of this study {review.earlier}")
     if review.why_policy_unknown:
         page.add_row("Policy", f"UNKNOWN: {review.why_policy_unknown}")
     page.add_row("Submitter", _describe_submitter(page, review.submitter))
-    page.add_row("Workflow", f"{review.workflow}, {plural(review.rounds, 'round')}")
+    rounds = f"up to {plural(review.proposal.rounds, 'round')}" if review.proposal else plural(review.rounds, "round")
+    page.add_row("Workflow", f"{review.workflow}, {rounds}")
     page.add_row("This site", review.site)
     page.add_row("Other sites", "".join(page.shorten(", ".join(others))) or "none")
     page.add_row("Server", _format_word(review.server_address))
@@ -339,6 +340,9 @@ def _add_cost(page: Page, review: Review) -> None:
     page.add_row("Spent", _describe_spending(cost.spent, cost.limit))
     if not review.outbound.is_noised:
         page.add_row("This job", "unbounded, as it has no differential privacy")
+        return
+    if review.proposal and review.proposal.epsilon is not None:
+        page.add_row("This study", f"at most ε {shown(review.proposal.epsilon)}; each job is charged when it starts")
         return
     epsilon = "UNKNOWN" if cost.epsilon is None else f"ε {shown(cost.epsilon)}"
     if cost.is_charged:

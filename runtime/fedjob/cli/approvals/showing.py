@@ -65,8 +65,7 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
     elif summaries or listing.studies:
         followers = {job.name for _, *others in listing.groups.values() for job in others}
         rows = [each for each in summaries if each.site_job not in followers]
-        sizes = {name: len(jobs) for name, jobs in listing.groups.items()}
-        tables = [render_list(rows, listing.now, sizes, listing.withdrawn)] if rows else []
+        tables = [render_list(rows, listing.now, listing.groups, listing.withdrawn)] if rows else []
         tables += [render_studies(listing.studies)] if listing.studies else []
         say("\n\n".join(tables))
     _print_notes(listing, place, everything=everything)
@@ -252,7 +251,7 @@ async def read_review(site: Site, *, name: str) -> tuple[StoredJob, Review]:
         async for each in site.list_jobs()
         if "budget" in each.status or "approval" in each.raw["spec"] or each.has_scope
     ]
-    register = await site.read_studies() if job.has_scope else None
+    register = await site.read_studies() if job.study_title else None
     try:
         return job, review(job, policy, site.read_time(), others, await records.read_earlier(site, job), register)
     except UnreadableError as e:

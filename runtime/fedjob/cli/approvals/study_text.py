@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from ...base.text.formatting import plural
 from ...trust.approvals.proposal import Terms
-from ...trust.policy.budgets import shown
 from .page import Page
 
 
@@ -19,12 +18,10 @@ def add_terms(page: Page, terms: Terms) -> None:
         page.add_row("Approved by", page.format_value(terms.by) if terms.by else "an unnamed person")
         page.add_row("Jobs", f"{terms.used_jobs} of {terms.max_jobs} used")
     page.add_row("Ends", f"{terms.until:%Y-%m-%d %H:%M} UTC")
-    page.add_rows("May vary", [f"{each.field}: {each.allowed}" for each in terms.ranges] or ["nothing"])
+    page.add_rows("May vary", [f"{each.field}: {each.allowed}" for each in terms.ranges] or ["no setting"])
     page.add_row("Pinned image", terms.image)
-    if terms.epsilon is None:
-        page.add_row("Total ε", "unbounded, as the jobs have no differential privacy")
-    else:
-        page.add_row("Total ε", f"at most {shown(terms.epsilon)} at δ {terms.delta:g}")
+    for statement in terms.statements:
+        page.add_row(statement.subject, statement.text)
     if terms.baseline is not None:
         differences = [f"{each.subject}: {each.text}" for each in terms.baseline]
         page.add_rows("Baselines", ["any of the jobs may train on this site's data alone; then:", *differences])

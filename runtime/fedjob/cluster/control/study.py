@@ -47,6 +47,8 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
     if len(new) > 1 and scoped:
         approvals = count_approvals([validate(each) for each in new], default_image or DEFAULT_IMAGE)
         notify(f"study   {plural(approvals, 'approval')} for {len(new)} jobs, at each site that approves studies")
+        if validate(new[0]).spec.workflow.find_threshold():
+            notify("study   comparing their results can single out a record, so sites by default review each job")
 
 
 def is_stopped(job: Raw) -> bool:

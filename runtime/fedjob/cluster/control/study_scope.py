@@ -31,7 +31,7 @@ def declare_scope(jobs: Sequence[FederatedJob]) -> dict[str, Any]:
 
 
 def count_approvals(jobs: Sequence[FederatedJob], default_image: str) -> int:
-    """Return the most approvals that these jobs need at one site."""
+    """Return the most approvals that these jobs need at one site, under a rule with default settings."""
     return max(map(_count_at_site, _assign(jobs, default_image)))
 
 
@@ -47,7 +47,7 @@ def _count_at_site(assignments: Sequence[SiteJobSpec]) -> int:
     while waiting:
         first = waiting.pop(0)
         approvals += 1
-        if first.scope and not scope.explain_exclusion(first):
+        if first.scope and not (scope.explain_exclusion(first) or scope.allows_differencing(first)):
             covered = [each.job.name for each in waiting if scope.covers(first, each)][: first.scope.max_jobs - 1]
             waiting = [each for each in waiting if each.job.name not in covered]
     return approvals

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...trust.approvals import answers
 from ...trust.approvals.proposal import NoProposalError, find_terms, propose
-from ...trust.approvals.register import StudyApproval, Withdrawal
+from ...trust.approvals.register import Register, StudyApproval, Withdrawal
 from ...trust.approvals.review import summarize
 from ...trust.approvals.stored import StoredJob
 from ..errors import ApiFailure, ClusterError
@@ -52,38 +52,61 @@ async def deny(site: Site, job: StoredJob, digest: str, by: str | None, reason: 
     if terms is None or terms.digest != digest:
         raise answers.JobChangedError
 
+    return await _deny_each(site, [jobs[name] for name in terms.waiting if name in jobs], by, reason)
+
+
+async def _deny_each(site: Site, jobs: Sequence[StoredJob], by: str | None, reason: str) -> list[StoredJob]:
+    policy = await site.get_policy()
+
     def build_patch(current: StoredJob) -> answers.Patch | None:
         return answers.deny(current, summarize(current, policy, site.read_time()).state, current.digest, by, reason)
 
-    return [(await record(site, jobs[name], build_patch))[0] for name in terms.waiting if name in jobs]
+    return [(await record(site, job, build_patch))[0] for job in jobs]
 
 
 async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) -> bool:
-    """End an approval and its other versions. Return False if all had ended. Raises ClusterError if it does not exist."""
+    """End an approval and its other versions. Return whether anything had to change.
+
+    If the study is withdrawn already, the jobs that were approved since are denied. Raises ClusterError.
+    """
     for _ in range(_TRIES):
         register = await site.read_studies()
         approval = register.find(approval_id)
         if approval is None:
             raise ClusterError(register.problem or f"no approved study {approval_id} at the site {site.where}")
         if all(each.withdrawal for each in register.list_versions(approval)):
-            return False
+            approved = [job async for job in site.list_jobs() if _is_approved_since(job, approval, register, site)]
+            return bool(await _deny_each(site, approved, by, reason))
         withdrawal = Withdrawal(time=site.read_time(), by=answers.shorten_name(by), reason=reason)
         if await site.write_studies(register.withdraw(approval, withdrawal)):
             return True
     raise ClusterError(_BUSY)
 
 
+def _is_approved_since(job: StoredJob, approval: StudyApproval, register: Register, site: Site) -> bool:
+    """Return whether a job of a withdrawn study has an approval of its own that is in force."""
+    is_approved = (job.raw["spec"].get("approval") or {}).get("decision") == "Approved"
+    if job.is_remote or not is_approved or approval not in register.list_for(job):
+        return False
+    return register.find_end(job, site.read_time()) is None
+
+
 async def await_first_job(site: Site, approval_id: str, seconds: float) -> bool:
     """Return whether the operator has accepted a job under an approval within so many seconds."""
     with contextlib.suppress(ApiFailure, ClusterError):  # the decision stands, which an error would hide
-        return bool(await _await_jobs(site, {approval_id}, bool, seconds))
+        return bool(await _await_jobs(site, lambda job: job.study_approval == approval_id, bool, seconds))
     return False
 
 
 async def await_withdrawal(site: Site, seconds: float) -> list[StoredJob]:
     """Wait for the operator to apply a withdrawal. Return the jobs that may still run after so many seconds."""
-    withdrawn = {each.id for each in (await site.read_studies()).approvals if each.withdrawal}
-    return await _await_jobs(site, withdrawn, lambda jobs: not jobs, seconds)
+    register = await site.read_studies()
+
+    def must_stop(job: StoredJob) -> bool:
+        is_accepted = job.condition("Accepted").get("status") == "True" and not job.is_remote
+        return is_accepted and register.is_withdrawn(job) and register.has_revoked(job, site.read_time())
+
+    return await _await_jobs(site, must_stop, lambda jobs: not jobs, seconds)
 
 
 async def enforce_withdrawal(site: Site) -> str | None:
@@ -94,13 +117,13 @@ async def enforce_withdrawal(site: Site) -> str | None:
 
 
 async def _await_jobs(
-    site: Site, approval_ids: set[str], is_done: Callable[[list[StoredJob]], bool], seconds: float
+    site: Site, is_wanted: Callable[[StoredJob], bool], is_done: Callable[[list[StoredJob]], bool], seconds: float
 ) -> list[StoredJob]:
-    """Return the jobs that may run under some approvals, once `is_done` holds for them or the time has passed."""
+    """Return the wanted jobs that may run, once `is_done` holds for them or the time has passed."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
-        jobs = [job async for job in site.list_jobs() if job.study_approval in approval_ids and not _is_at_rest(job)]
+        jobs = [job async for job in site.list_jobs() if is_wanted(job) and not _is_at_rest(job)]
         if is_done(jobs) or loop.time() >= deadline:
             return jobs
         await asyncio.sleep(_POLL_SECONDS)

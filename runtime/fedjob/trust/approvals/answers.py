@@ -37,6 +37,10 @@ class JobDeniedError(AnswerError):
     """The job has a denial that the person has not agreed to lift."""
 
 
+class StudyEndedError(AnswerError):
+    """The approval of the job's study has ended since the person has read the job."""
+
+
 class JobRefusedError(AnswerError):
     """The site refuses the job, whatever a person decides. reason, message: as in the condition Accepted."""
 
@@ -122,7 +126,8 @@ def shorten_name(by: str | None) -> str | None:
 
 def _build_patch(job: StoredJob, decision: Literal["Approved", "Denied"], by: str | None, reason: str | None) -> Patch:
     """Return the patch for a decision. Its null values remove what an earlier decision has left."""
-    approval = Approval(decision=decision, digest=job.digest, by=shorten_name(by))
+    study_ended = (job.status.get("decidedBy") or {}).get("studyEnded") if decision == "Approved" else None
+    approval = Approval(decision=decision, digest=job.digest, by=shorten_name(by), after=study_ended)
     annotations = {DENIAL_REASON_ANNOTATION: reason, REVIEWED_ANNOTATION: encode_copy(job.spec)}
     return {
         "metadata": {"resourceVersion": job.raw["metadata"]["resourceVersion"], "annotations": annotations},

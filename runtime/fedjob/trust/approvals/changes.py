@@ -128,7 +128,8 @@ def measure_likeness(job: StoredJob, name: str, title: str | None, workflow: str
 def _describe_precedent(approved: StoredJob, by: str | None, before: SiteJobSpec, after: SiteJobSpec) -> Precedent:
     """Return an approved job with its differences from another, except those that its study's approval allows."""
     has_same_title = before.study and after.study and before.study.title == after.study.title
-    is_of_study = bool(has_same_title and approved.is_judged and approved.study_approval)
+    is_counted = approved.is_judged and approved.study_approval and approved.spec.approval is None
+    is_of_study = bool(has_same_title and is_counted)
     if is_of_study:
         before, after = pin_image(find_nearest(before, after)), pin_image(after)
     changes = _compare(before, after)

@@ -13,6 +13,7 @@ from typing import Final, Literal
 from ...api import PolicySpec, SiteJobSpec
 from ...api.v1alpha1.study import StudyScope, Variation
 from . import scope
+from .extent import describe_extent, sum_epsilon
 from .outbound import Statement, describe_outbound
 from .register import Register, State, StudyApproval, reduce
 from .state import NEEDS_APPROVAL, decide_without_person, identify_submitter
@@ -51,8 +52,8 @@ class Terms:
     """The approval of a study, for people.
 
     baseline: what differs about the outbound data of baselines; None without them. epsilon, delta: the greatest sums
-    over all jobs; None without differential privacy. For a proposal: digest, earlier, and the names of the SiteJobs
-    that are waiting.
+    over all jobs; None without differential privacy. rounds: the most of one job. statements: the most that the jobs
+    can do, as sentences. For a proposal: digest, earlier, and the names of the SiteJobs that are waiting.
     """
 
     id: str
@@ -67,6 +68,8 @@ class Terms:
     baseline: tuple[Statement, ...] | None
     epsilon: float | None
     delta: float | None
+    rounds: int
+    statements: tuple[Statement, ...]
     digest: str | None = None
     earlier: str = ""
     waiting: tuple[str, ...] = ()
@@ -80,8 +83,8 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
         raise NoProposalError("the site has not checked it yet; to decide on its whole study, open it again shortly")
     if not (spec.study and spec.scope and _is_waiting(job) and undecided.rule):
         raise NoProposalError("")
-    if undecided.rule.study_approval == "Forbid":
-        raise NoProposalError("the site's policy requires an approval for each job")
+    if why := scope.explain_prohibition(undecided.rule, spec):
+        raise NoProposalError(why)
     if register.problem or not register.version:
         raise NoProposalError(register.problem or "the site's operator cannot store approved studies; see its log")
     if why := scope.explain_exclusion(spec):
@@ -109,10 +112,10 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
     )
     if register.add(approval) is None:
         raise NoProposalError("the site has no room for this study; withdraw another one")
-    return Proposal(approval, digest, _describe_last(register.list_versions(approval), now))
+    return Proposal(approval, digest, describe_last(register.list_versions(approval), now))
 
 
-def _describe_last(versions: Sequence[StudyApproval], now: datetime) -> str:
+def describe_last(versions: Sequence[StudyApproval], now: datetime) -> str:
     """Return what became of a study's last approval, so that an edit of the job cannot hide a withdrawal."""
     if not versions:
         return ""
@@ -169,6 +172,7 @@ def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) 
     spec = approval.spec
     if spec is None or spec.scope is None:
         return None
+    strongest = scope.find_strongest(spec)
     noise = spec.privacy.differential
     present = scope.read_values(spec)
     return Terms(
@@ -182,8 +186,10 @@ def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) 
         image=scope.pin_image(spec).trainer.image,
         ranges=tuple(_describe_range(each) for each in spec.scope.vary or () if each.field in present),
         baseline=_describe_baseline(spec, policy),
-        epsilon=approval.max_jobs * scope.find_greatest(spec, scope.EPSILON) if noise else None,
+        epsilon=sum_epsilon(spec),
         delta=approval.max_jobs * noise.delta if noise else None,
+        rounds=strongest.workflow.rounds,
+        statements=describe_extent(spec, policy),
     )
 
 
@@ -197,8 +203,9 @@ def _describe_baseline(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[St
     baseline = scope.find_baseline(spec)
     if baseline is None:
         return None
-    usual = describe_outbound(spec, policy).statements
-    return tuple(each for each in describe_outbound(baseline, policy).statements if each not in usual)
+    usual = describe_outbound(scope.find_strongest(spec), policy).statements
+    of_baseline = describe_outbound(scope.find_strongest(baseline), policy).statements
+    return tuple(each for each in of_baseline if each not in usual)
 
 
 def _find_end(declared: StudyScope, now: datetime) -> datetime:
@@ -232,5 +239,5 @@ def _covers(leader: StoredJob, job: StoredJob, policy: PolicySpec | None, now: d
     if not scope.covers(leader.spec, job.spec):
         return False
     of_leader, of_job = (decide_without_person(each, policy, now) for each in (leader, job))
-    is_allowed = of_job.rule is not None and of_job.rule.study_approval != "Forbid"
+    is_allowed = of_job.rule is not None and not scope.explain_prohibition(of_job.rule, job.spec)
     return is_allowed and identify_submitter(leader, of_leader) == identify_submitter(job, of_job)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Final, Literal
 
@@ -74,7 +74,16 @@ class StudyApproval(_Stored):
     @property
     def team(self) -> str:
         """The namespace of its jobs at the hub."""
-        return self.spec.job.namespace if self.spec else ""
+        return str(self.template.get("job", {}).get("namespace", ""))
+
+    @property
+    def end(self) -> datetime:
+        """When it has ended or will end, in whole seconds like the times of a SiteJob."""
+        return (self.withdrawal.time if self.withdrawal else self.until).astimezone(UTC).replace(microsecond=0)
+
+    def is_of_study(self, title: str | None, team: str) -> bool:
+        """Return whether it has this title and team. To a person, all such approvals and jobs are one study."""
+        return title is not None and (self.title.split(), self.team) == (title.split(), team)
 
     def find_state(self, now: datetime) -> State:
         """Return whether the approval is in force."""
@@ -115,9 +124,40 @@ class Register:
         return [each for each in of_submitter if each.spec and scope.covers(each.spec, job)]
 
     def find_withdrawal(self, job: StoredJob) -> Withdrawal | None:
-        """Return the withdrawal of the last approval that has counted a job, if there is one."""
-        counting = [each for each in self.approvals if mark(job) in each.jobs]
-        return counting[-1].withdrawal if counting else None
+        """Return the withdrawal since which a job waits, if there is one."""
+        ends = (each.withdrawal for each in self.list_for(job) if each.end == job.study_ended)
+        return next(filter(None, ends), None)
+
+    def list_for(self, job: StoredJob) -> list[StudyApproval]:
+        """Return the approvals of a job's study, whether or not they cover the job."""
+        team = job.raw["spec"]["job"]["namespace"]
+        return [each for each in self.approvals if each.is_of_study(job.study_title, team)]
+
+    def is_withdrawn(self, job: StoredJob) -> bool:
+        """Return whether the last decision on a job's study is a withdrawal."""
+        versions = self.list_for(job)
+        return bool(versions and versions[-1].withdrawal)
+
+    def find_end(self, job: StoredJob, now: datetime) -> datetime | None:
+        """Return when an approval of a job's study last ended; None if the job has arrived or was approved since.
+
+        The job's status keeps an end that the register has dropped or lost.
+        """
+        ends = [each.end for each in self.list_for(job) if each.find_state(now) != "Approved"]
+        if job.study_ended is not None:
+            ends.append(job.study_ended)
+        if job.study_approval and self.find(job.study_approval) is None:
+            ends.append(now.replace(microsecond=0))
+        return max((end for end in ends if not job.is_approved_after(end)), default=None)
+
+    def has_revoked(self, job: StoredJob, now: datetime) -> bool:
+        """Return whether a job that the operator has accepted must stop because of a decision on its study."""
+        if job.study_approval:
+            approval = self.find(job.study_approval)
+            return approval is None or approval.find_state(now) != "Approved"
+        if (job.status.get("decidedBy") or {}).get("approved"):
+            return self.find_end(job, now) is not None
+        return self.is_withdrawn(job)
 
     def add(self, approval: StudyApproval) -> Register | None:
         """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""
@@ -134,8 +174,8 @@ class Register:
         return self._update(approval, jobs=(*approval.jobs, mark(job)))
 
     def list_versions(self, approval: StudyApproval) -> list[StudyApproval]:
-        """Return the approvals of the same title and team. To a person, they are one study."""
-        return [each for each in self.approvals if (each.title, each.team) == (approval.title, approval.team)]
+        """Return the approvals of the same study."""
+        return [each for each in self.approvals if each.is_of_study(approval.title, approval.team)]
 
     def withdraw(self, approval: StudyApproval, withdrawal: Withdrawal) -> Register:
         """Return the register in which all versions of a study have ended."""

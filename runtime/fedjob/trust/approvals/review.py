@@ -18,9 +18,9 @@ from ..policy.explanation import Finding
 from .changes import Changes, Precedent, find_changes, find_precedent
 from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound
-from .proposal import NoProposalError, Terms, find_terms
+from .proposal import NoProposalError, Terms, describe_last, find_terms
 from .register import Register
-from .scope import is_pinned, pin_image
+from .scope import find_strongest, is_pinned, pin_image
 from .settings import Setting, list_settings
 from .state import Activity, State, Submitter, decide_without_person, identify_submitter, read_activity, read_state
 from .stored import StoredJob, StoredPolicy
@@ -129,6 +129,8 @@ class Review(Summary):
     uncharged_jobs: others under the same budget, which `cost` does not include.
     precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
     study_approval: the one that covers the job, or that it stands for. why_single: why its scope offers none.
+    earlier: what became of its study's last approval, if the job waits.
+    outbound: of the study's strongest job if this one stands for a study.
     """
 
     rounds: int
@@ -146,7 +148,14 @@ class Review(Summary):
     uncharged_jobs: tuple[UnchargedJob, ...]
     study_approval: Terms | None
     why_single: str
+    earlier: str
     base: Base | None = None
+
+    @property
+    def proposal(self) -> Terms | None:
+        """The approval of a study that the job stands for."""
+        terms = self.study_approval
+        return terms if terms and terms.digest else None
 
 
 def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
@@ -171,6 +180,8 @@ def review(
         terms, why_single = find_terms(job, others, policy.spec, register, now) if register else None, ""
     except NoProposalError as e:
         terms, why_single = None, str(e)
+    is_proposed = terms is not None and terms.digest is not None
+    versions = register.list_for(job) if register and summary.state.is_waiting else []
     return Review(
         **vars(summary),
         rounds=spec.workflow.rounds,
@@ -180,7 +191,7 @@ def review(
         code=_describe_code(trainer),
         data=_describe_data(spec, policy),
         resources=Resources(trainer.nodes, trainer.resources.limits, trainer.resources.requests, trainer.gpu_type),
-        outbound=describe_outbound(spec, policy.spec),
+        outbound=describe_outbound(find_strongest(spec) if is_proposed else spec, policy.spec),
         changes=find_changes(job, earlier),
         precedent=find_precedent(job, [*others, *earlier]),
         findings=_explain(spec, policy.spec, undecided),
@@ -188,6 +199,7 @@ def review(
         uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
         study_approval=terms,
         why_single=why_single,
+        earlier=describe_last(versions, now),
         base=_describe_base(spec, policy.spec),
     )
 

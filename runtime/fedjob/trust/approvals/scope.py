@@ -15,7 +15,7 @@ from typing import Any, Final
 from pydantic import ValidationError
 
 from ...api import SiteJobSpec
-from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS
+from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
 from ...api.v1alpha1.study import VARIABLE_FIELD, Variation
 from ...api.v1alpha1.workflows.baseline import DROPPED_OF_PRIVACY, TRAINING, describe_baseline
 from ..policy.approval import covered
@@ -23,10 +23,18 @@ from .outbound import describe_outbound
 
 Value = str | int | float
 EPSILON: Final = "privacy.differential.epsilon"
+_ROUNDS: Final = "workflow.rounds"
 _TYPE: Final = "workflow.type"
 _OF_THE_ALGORITHM: Final = (_TYPE, "workflow.options.")
 _NUMBER: Final = re.compile(r"-?([0-9]{1,20}(\.[0-9]{0,24})?|\.[0-9]{1,24})([eE][-+]?[0-9]{1,3})?")
 _PINNED_IMAGE: Final = re.compile("[^@]+@sha256:[0-9a-f]{64}")
+# The fields of an assignment that `covers` ignores, each with the words that tell the approver so.
+UNCOMPARED: Final = {
+    "job": "the job's name",
+    "server": "the address and the software of the hub's server",
+    "token": "the token that proves the submitter's name",
+    "deliverModel": "whether the sites get the final model",
+}
 
 
 def covers(approved: SiteJobSpec, job: SiteJobSpec) -> bool:
@@ -60,6 +68,54 @@ def find_baseline(spec: SiteJobSpec) -> SiteJobSpec | None:
     for field in DROPPED_OF_PRIVACY:
         plain.get("privacy", {}).pop(field, None)
     return _parse(plain)
+
+
+def find_strongest(spec: SiteJobSpec) -> SiteJobSpec:
+    """Return an assignment with the most rounds and the greatest ε of its study.
+
+    It is only described, and not validated: a range may end at a value that no job can have.
+    """
+    workflow = spec.workflow.model_copy(update={"rounds": int(_find_greatest(spec, _ROUNDS))})
+    privacy = spec.privacy
+    if privacy.differential is not None:
+        noise = privacy.differential.model_copy(update={"epsilon": _find_greatest(spec, EPSILON)})
+        privacy = privacy.model_copy(update={"differential": noise})
+    return spec.model_copy(update={"workflow": workflow, "privacy": privacy})
+
+
+def list_unfixed(spec: SiteJobSpec) -> list[str]:
+    """Return what can differ between any two covered jobs: what no assignment has, and what `covers` ignores."""
+    unfixed = []
+    if spec.workflow.traits.has_model:
+        unfixed.append("the initial model and all later global models")
+    if len(spec.all_sites) > 1:
+        unfixed.append("the code, data and settings of the other sites")
+    if spec.data is not None:
+        unfixed.append("the records in this site's dataset")
+    if any(variable.value_from for variable in spec.trainer.env):
+        unfixed.append("the values of the site's Secrets and ConfigMaps")
+    return [*unfixed, *UNCOMPARED.values(), "deadlines and the handling of failures", "where the results go"]
+
+
+def allows_differencing(spec: SiteJobSpec) -> bool:
+    """Return whether comparing the jobs of a study can undo the threshold that each of them keeps.
+
+    No declared field has to vary for that: a script can choose its rows by the job's name, and data grows.
+    """
+    has_several_jobs = spec.scope is not None and spec.scope.max_jobs > 1
+    return has_several_jobs and spec.workflow.find_threshold() is not None
+
+
+def explain_prohibition(rule: Rule, spec: SiteJobSpec) -> str:
+    """Return why a rule does not let the approval of a study cover an assignment; "" if it does."""
+    if rule.study_approval == "Forbid":
+        return "the site's policy requires an approval for each job"
+    if allows_differencing(spec) and rule.study_approval != "AllowDifferencing":
+        return (
+            f"the difference between the results of two {spec.workflow.type} jobs can describe one record, so check "
+            "how each job chooses its rows (or set studyApproval: AllowDifferencing in the site's rule)"
+        )
+    return ""
 
 
 def explain_exclusion(spec: SiteJobSpec) -> str:
@@ -103,15 +159,6 @@ def allows(variation: Variation, value: Value) -> bool:
     return Decimal(str(variation.min)) <= number <= Decimal(str(variation.max))
 
 
-def find_greatest(spec: SiteJobSpec, field: str) -> float:
-    """Return the greatest value that a numeric field of an assignment can have in its study."""
-    values = [read_values(spec)[field]]
-    for variation in _list_variations(spec):
-        if variation.field == field:
-            values += variation.values or [str(variation.max)]
-    return float(max(_read_number(each) or 0 for each in values))
-
-
 def read_values(spec: SiteJobSpec) -> dict[str, Value]:
     """Return the fields of an assignment that a study can vary."""
     plain = spec.model_dump(mode="json", include={"workflow": True, "privacy": True, "trainer": {"env", "command"}})
@@ -128,6 +175,15 @@ def dump(spec: SiteJobSpec) -> dict[str, Any]:
     plain = spec.model_dump(mode="json", exclude_defaults=True)
     plain["workflow"]["type"] = spec.workflow.type
     return plain
+
+
+def _find_greatest(spec: SiteJobSpec, field: str) -> float:
+    """Return the greatest value that a numeric field of an assignment can have in its study."""
+    values = [read_values(spec)[field]]
+    for variation in _list_variations(spec):
+        if variation.field == field:
+            values += variation.values or [str(variation.max)]
+    return float(max(_read_number(each) or 0 for each in values))
 
 
 def _list_fields(plain: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
@@ -177,7 +233,8 @@ def _identify(spec: SiteJobSpec) -> str:
     """Return what a person approves of an assignment, without the fields that differ between any two jobs."""
     plain = covered(spec, with_defaults=False)
     plain["workflow"]["type"] = spec.workflow.type
-    plain |= {"job": spec.job.namespace, "server": None, "token": None}
+    plain |= dict.fromkeys(UNCOMPARED)
+    plain["team"] = spec.job.namespace
     return json.dumps(plain, sort_keys=True)
 
 

@@ -36,6 +36,7 @@ class State:
     is_confirmed: the site's operator has given this verdict on the present spec. Otherwise it is a forecast from the
     policy, which takes no account of spent budgets.
     reason_if_undecided, message_if_undecided: the forecast without any person's decision. rule: the one that matches.
+    study_ended: the end of its study's approval, if the job waits since then.
     """
 
     reason: str
@@ -48,6 +49,7 @@ class State:
     is_running: bool
     is_stopping: bool
     has_ended: bool
+    study_ended: datetime | None = None
 
     @property
     def is_waiting(self) -> bool:
@@ -114,6 +116,7 @@ def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         is_running=job.condition("Running").get("status") == "True",
         is_stopping=job.is_stopping,
         has_ended=job.has_ended,
+        study_ended=job.study_ended,
     )
 
 

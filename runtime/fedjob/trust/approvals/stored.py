@@ -98,11 +98,34 @@ class StoredJob:
         return (self.status.get("decidedBy") or {}).get("study")
 
     @property
+    def study_title(self) -> str | None:
+        """The title of its study, if it has one."""
+        return (self.raw["spec"].get("study") or {}).get("title")
+
+    @property
+    def study_ended(self) -> datetime | None:
+        """The end of its study's approval, if the operator reports that the job waits since then."""
+        reported = (self.status.get("decidedBy") or {}).get("studyEnded")
+        return datetime.fromisoformat(reported) if reported else None
+
+    @property
     def approval(self) -> Approval | None:
-        """A person's decision on the job, or on the study that covers it. Raises UnreadableError."""
+        """A person's decision on the job or its study, unless it has ended with the study. Raises UnreadableError."""
         if self.study_approval and self.is_judged:
             return Approval(decision="Approved", digest=self.digest, by=self.status["decidedBy"].get("by"))
-        return self.spec.approval
+        given = self.spec.approval
+        has_lapsed = self.study_ended is not None and not self.is_approved_after(self.study_ended)
+        return None if given and given.decision == "Approved" and has_lapsed else given
+
+    def is_approved_after(self, end: datetime) -> bool:
+        """Return whether any approval of the job itself was given after a time."""
+        if self.created > end:
+            return True
+        known_end = (self.raw["spec"].get("approval") or {}).get("after")
+        try:
+            return known_end is not None and datetime.fromisoformat(known_end) >= end
+        except ValueError:  # the schema accepts the 30th of February
+            return False
 
     @property
     def is_remote(self) -> bool:

@@ -76,6 +76,12 @@ def word(rule: Rule, spec: SiteJobSpec, kept: str | None = None) -> Verdict:
     return Verdict("Unknown", "NeedsApproval", f"rule {rule.name} requires approval{other}; {_how(wanted, spec)}")
 
 
+def request_again(rule: Rule, spec: SiteJobSpec, study_ended: str) -> Verdict:
+    """Return the verdict on an assignment that has no approval since that of its study has ended."""
+    how = _how(assignment_digest(spec), spec, f', after: "{study_ended}"')
+    return Verdict("Unknown", "NeedsApproval", f"rule {rule.name} requires approval; {how}")
+
+
 def with_denial_reason(verdict: Verdict, reason: str) -> Verdict:
     """Return a verdict with the reason that a person has given, if it is a denial."""
     if verdict.reason != "Denied" or not reason:
@@ -93,9 +99,9 @@ def _other(given: str) -> str:
     return f", but spec.approval is for digest {given} and the assignment has changed since"
 
 
-def _how(wanted: str, spec: SiteJobSpec) -> str:
+def _how(wanted: str, spec: SiteJobSpec, further_fields: str = "") -> str:
     image = spec.trainer.image
     movable = "" if "@sha256:" in image else f" (image {image} is a tag; anyone who can push it can change what runs)"
     # Programs that approve jobs take the digest from this phrase, as examples/approver does.
-    by_hand = f"set spec.approval to {{decision: Approved, digest: {wanted}}}, or decision: Denied"
+    by_hand = f"set spec.approval to {{decision: Approved, digest: {wanted}{further_fields}}}, or decision: Denied"
     return f"run `fedjob approve {spec.job.namespace}/{spec.job.name}` at the site, or {by_hand}{movable}"

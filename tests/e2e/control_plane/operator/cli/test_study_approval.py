@@ -85,6 +85,32 @@ def test_one_approval_covers_the_declared_jobs_until_it_is_withdrawn(site, start
     assert sorted(of_study) == [(each, "limited") for each in ("Approved", "Withdrawn", "first", "second", "third")]
 
 
+@pytest.mark.security
+def test_a_withdrawal_reaches_jobs_with_their_own_approval(site, shared_operator):
+    def approve_alone(name, *options):
+        site.run("approve", name, "--digest", site.view(name)["digest"], PATIENT, *options)
+
+    decide(site.admin, site.namespace, rules=[MANUAL | {"anyEnv": True}])
+    submit_fold(site, "paused")
+    site.submit("other", study={"title": "Folds"}, trainer={"image": IMAGE, "files": {"train.py": "print(2)"}})
+    assert site.reason("other") == "NeedsApproval"
+    approve_alone("other")
+    study = approve_study(site, "paused")
+    assert f"fedjob deny {study}" in site.run("deny", "paused", "--reason=a pause", "--yes", PATIENT).stderr
+    approve_alone("paused", "--lift-denial")
+    assert site.view("paused")["code"]["image"] == PINNED
+
+    withdrawal = "deny", study, "--reason=no consent", "--yes", PATIENT
+    site.run(*withdrawal)
+    assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval"] * 2
+    assert "withdrawn by limited; reason: no consent" in site.view("other")["earlier"]
+
+    approve_alone("other")
+    assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Accepted"]
+    site.run(*withdrawal)
+    assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Denied"]
+
+
 @pytest.mark.nightly
 def test_a_study_expires_and_can_be_denied(site, shared_operator):
     decide(site.admin, site.namespace, rules=[MANUAL | {"anyEnv": True}])
