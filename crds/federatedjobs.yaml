@@ -3167,6 +3167,9 @@ spec:
                       type: string
                       maxLength: 32
                       pattern: ^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$
+                    withdrawn:
+                      description: True if the site has withdrawn its approval of the study. The message says why.
+                      type: boolean
                     keepsState:
                       description: True if the site has reported that the script's state outlives its pod.
                       type: boolean

@@ -1886,6 +1886,10 @@ spec:
                     maxLength: 35
                     pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                     format: date-time
+              withdrawal:
+                description: Who has withdrawn the approval of the job's study and why, if the job waits for that.
+                type: string
+                maxLength: 4096
               signedBy:
                 description: Who asks for the job, if the matching rule has from.issuers and so has verified it.
                 type: object

@@ -20,6 +20,7 @@ from fedjob.results.report.time_plots import time_charts
 from fedjob.results.report.value_plots import logged_charts, score_charts
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import RoundRecord
+from fedjob.trust.approvals.study import Description
 
 from .result_tables import ResultTable, list_result_tables
 
@@ -63,9 +64,9 @@ def draw_curves(report: JobReportSpec) -> Curves:
     )
 
 
-def write_report(report: JobReportSpec) -> str:
+def write_report(report: JobReportSpec, study: Description | None) -> str:
     """Return the page of `fedjob report`, without the job file, which can have tokens. Raises ValueError."""
-    return page.render(_read(report))
+    return page.render(_read(report), study=study)
 
 
 def _read(report: JobReportSpec) -> Outcome:

@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from datetime import datetime
 from functools import lru_cache
 from typing import Final
 
 from aiohttp import web
 
+from fedjob.api.limits import CONSOLE_ROWS
 from fedjob.api.v1alpha1.names import FEDERATED_JOB
 from fedjob.cluster.client import Connection
 from fedjob.cluster.downloads.stored_report import read_stored_report
 from fedjob.cluster.errors import ApiFailure, ClusterError
 from fedjob.cluster.status import job_view
-from fedjob.cluster.status.job_view import Headline, Raw
+from fedjob.cluster.status.job_view import Raw
 
 from . import curves
 from .curves import Curves
@@ -24,29 +24,12 @@ from .mirror import Mirror
 from .paging import read_search, select_page
 from .problems import Problem, not_found
 from .server import Route, Visit
-from .wording import ENDED_STATES
+from .study_list import Row, create_row, group_into_studies
 
 _NAME: Final = "[a-z0-9][a-z0-9-]{0,62}"
 _STUDY: Final = f"studies/{{namespace:{_NAME}}}/{{name:{_NAME}}}"
 
 _draw_curves = lru_cache(maxsize=32)(curves.draw_curves)  # an open page asks again every few seconds
-
-
-@dataclass(frozen=True)
-class Row:
-    """A job in the list. order: jobs that have not ended come first, then the newest."""
-
-    job: Headline
-    created: datetime
-    order: tuple[bool, float, str]
-    words: str
-
-
-def _create_row(raw: Raw) -> Row:
-    job = job_view.summarize(raw)
-    created = datetime.fromisoformat(raw["metadata"]["creationTimestamp"])
-    words = f"{job.namespace}/{job.name} {job.study.title if job.study else ''}".casefold()
-    return Row(job, created, (job.state in ENDED_STATES, -created.timestamp(), words), words)
 
 
 @dataclass
@@ -68,23 +51,22 @@ class HubPages:
 
     async def _show_list(self, visit: Visit) -> web.Response:
         search = read_search(visit.request.query)
-        wanted = search.casefold()
         rows: list[Row] = []
         failures: dict[str, Problem] = {}
         for namespace in visit.person.namespaces:
             try:
-                rows += [row for row in await self._find_mirror(namespace).read() if wanted in row.words]
+                rows += await self._find_mirror(namespace).read()
             except (ApiFailure, ClusterError) as e:
                 problem = await self.explain(e)
                 if problem is None or len(visit.person.namespaces) == 1:
                     raise
                 failures[namespace] = problem
-        rows.sort(key=lambda row: row.order)
-        return visit.show("studies", page=select_page(rows, visit.request.query), search=search, failures=failures)
+        page = select_page(group_into_studies(rows, search), visit.request.query)
+        return visit.show("studies", page=page, search=search, failures=failures, most_jobs=CONSOLE_ROWS.value)
 
     def _find_mirror(self, namespace: str) -> Mirror[Row]:
         if namespace not in self._mirrors:
-            self._mirrors[namespace] = Mirror(self.cluster, FEDERATED_JOB, namespace, _create_row)
+            self._mirrors[namespace] = Mirror(self.cluster, FEDERATED_JOB, namespace, create_row)
         return self._mirrors[namespace]
 
     async def _show_study(self, visit: Visit) -> web.Response:
@@ -112,7 +94,7 @@ class HubPages:
             raise not_found()
         try:
             async with self._drawing:
-                page = await asyncio.to_thread(curves.write_report, report)
+                page = await asyncio.to_thread(curves.write_report, report, job_view.summarize(raw).study)
         except ValueError as e:
             raise _describe_damage(e) from None
         return await visit.download(f"{raw['metadata']['name']}.html", [page])

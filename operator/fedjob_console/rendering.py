@@ -18,7 +18,7 @@ from fedjob.base.text.reveal import reveal, reveal_line, reveal_prose, split_lin
 from fedjob.results.report import picture
 from fedjob.trust.policy.budgets import shown
 
-from . import wording
+from . import hub_wording, wording
 
 
 def render(template: str, values: Mapping[str, Any]) -> str:
@@ -55,6 +55,7 @@ def _create_environment() -> Environment:
     )
     environment.globals["static_version"] = hashlib.sha256(repr(read_static_files()).encode()).hexdigest()
     environment.globals["wording"] = wording
+    environment.globals["hub_wording"] = hub_wording
     environment.filters |= {
         "bytes": bytes_text,
         "command": shlex.join,

@@ -16,7 +16,7 @@ from fedjob.base.text.sanitize import one_line
 from ..resources.observed import Raw, stamp
 
 _COUNTS = ("attempt", "run", "restarts")
-_TEXTS = {"lastTermination": 4096, "certificateIssuer": 64, "trustBundle": 64}  # with their sizes in bytes
+_TEXTS = {"lastTermination": 4096, "withdrawal": 1024, "certificateIssuer": 64, "trustBundle": 64}  # sizes in bytes
 _USAGE = ("cpuSeconds", "gpuSeconds", "job")
 _CONDITION = ("type", "status", "reason", "message", "lastTransitionTime")
 _MAX_CONDITIONS = 16

@@ -320,7 +320,7 @@ class SiteJob:
     judged_at: last transition of `accepted`. remote: its site is in another cluster.
     job: UID of its FederatedJob. digest: of its manifest.
     attempt, suspended: in its spec. base: the digest of its base model, "" without one.
-    keeps_state: in its status. is_complete: see `is_of_complete_job`.
+    keeps_state, withdrawal: in its status. is_complete: see `is_of_complete_job`.
     """
 
     site: str
@@ -346,6 +346,7 @@ class SiteJob:
     suspended: bool = False
     base: str = ""
     keeps_state: bool = False
+    withdrawal: str = ""
     is_complete: bool = False
 
     @property
@@ -470,6 +471,7 @@ class ObservedSite:
     last_error: str = ""  # the API server's message if it rejected a write of the last reconcile
     kept_approval: str | None = None  # see `legacy.expand_short_approval`
     decided_by: Raw | None = None  # see `sitejob.policy.decided_by`
+    withdrawal: str | None = None  # see `sitejob.studies.Coverage`
     signed_by: Raw | None = None  # see `sitejob.policy.signed_by`
     ledger: Ledger | None = None  # None without budgets, and until it has been read
     studies: Register | None = None  # None until a job of the site has had a study with a scope
@@ -889,6 +891,7 @@ def read_site_job(raw: Raw) -> SiteJob:
         attempt=int(job.get("attempt") or 1),
         denied=is_denied(raw),
         keeps_state=status.get("keepsState") is True,
+        withdrawal=status.get("withdrawal") or "",
         is_complete=is_of_complete_job(raw),
         base=str((spec.get("base") or {}).get("digest") or ""),
         suspended=bool(spec.get("suspend")),

@@ -31,7 +31,7 @@ _DIGEST = TypeAdapter[str](Sha256Hex)
 _MOST_TEXT = 800  # bytes of a refusal, which may quote the hub
 _REPORTED = frozenset({
     "attempt", "approvedDigest", "certificateIssuer", "certificateNotAfter", "conditions", "keepsState",
-    "lastTermination", "observedGeneration", "restarts", "run", "trustBundle", "usage",
+    "lastTermination", "observedGeneration", "restarts", "run", "trustBundle", "usage", "withdrawal",
 })  # fmt: skip
 
 

@@ -13,7 +13,7 @@ import fedjob_console.__main__
 from fedjob.api.v1alpha1.job_report import JobReportSpec
 from fedjob_console import curves, rendering
 report = JobReportSpec.model_validate_json(sys.stdin.read())
-assert curves.draw_curves(report).pictures and curves.write_report(report) and rendering.read_static_files()
+assert curves.draw_curves(report).pictures and curves.write_report(report, None) and rendering.read_static_files()
 """
 
 

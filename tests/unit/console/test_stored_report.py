@@ -28,7 +28,7 @@ def test_a_stored_report_is_that_of_the_run_even_while_a_line_is_half_written(tm
         history.write(b'{"round": 11, "kind": "Tr\xc3')
     packed = pack(run)
     assert packed.extent == "Complete"
-    assert curves.write_report(packed) == expected
+    assert curves.write_report(packed, None) == expected
 
 
 @pytest.mark.integration

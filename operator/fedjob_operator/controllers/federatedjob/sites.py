@@ -39,6 +39,7 @@ class SiteView:
 
     state: one word for people. out: the site has departed, as far as the hub knows, or is not worth a wait.
     keeps_failing: its script has used up the quick restarts, and no round has completed with it since.
+    withdrawn: it waits because it has withdrawn its approval of the study.
     forgiven: restarts that no longer count against the budget.
     at_round: number of completed rounds when the last restart was seen.
     rounds: rounds with and without a result, from the server's report.
@@ -56,6 +57,7 @@ class SiteView:
     out: bool = False
     connected: bool = False
     rounds: Participation = field(default_factory=Participation)
+    withdrawn: bool = False
     cpu_seconds: int = 0
     gpu_seconds: int = 0
     evaluate_only: bool = False
@@ -264,6 +266,8 @@ def _view(
     forgiven, at_round = _refill(site_job, before, spec.failure_policy, completed_rounds)
     connected = site_job.running[0] == TRUE and before.get("training") in _CONNECTED
     view = SiteView(name, required, state, reason, message, site_job.restarts, forgiven, at_round, out, connected)
+    if reason == "NeedsApproval" and site_job.withdrawal:
+        view = replace(view, message=site_job.withdrawal, withdrawn=True)
     is_retry = site_job.restarts - forgiven > spec.failure_policy.site_restarts
     has_recovered = completed_rounds > at_round and not before.get("missed")
     backs_off = (state, reason) == ("Starting", BACKS_OFF)
@@ -283,6 +287,7 @@ def _as_before(name: str, required: bool, before: Raw) -> SiteView:
         forgiven=int(before.get("forgiven") or 0),
         at_round=int(before.get("restartRound") or 0),
         out=state in ("Failed", "Refused"),
+        withdrawn=bool(before.get("withdrawn")),
     )
 
 

@@ -40,7 +40,7 @@ _ENDED = frozenset({"Complete", "Failed"})  # final states in a server's report
 _REPORTED = ("progress", "metrics", "model")
 _SITE_KEYS = (
     "namespace", "state", "reason", "message", "restarts", "forgiven", "restartRound", "absentSince", "cpuSeconds",
-    "gpuSeconds", "remote", "keepsState",
+    "gpuSeconds", "remote", "keepsState", "withdrawn",
 )  # fmt: skip
 _KEYS = (
     "adoption", "restoredClaim",
@@ -377,6 +377,7 @@ def _site(view: SiteView, seen: Observed, before: Raw) -> dict[str, Any]:
         **({"cpuSeconds": view.cpu_seconds} if view.cpu_seconds else {}),
         **({"gpuSeconds": view.gpu_seconds} if view.gpu_seconds else {}),
         **({"keepsState": True} if keeps_state else {}),
+        **({"withdrawn": True} if view.withdrawn else {}),
     }
 
 

@@ -74,6 +74,7 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
     coverage = studies.apply_approvals(seen, spec, decision, now)
     decision = coverage.decision
     seen = replace(seen, decided_by=decided_by(coverage), signed_by=signed_by(decision), cost=cost(decision))
+    seen = replace(seen, withdrawal=coverage.withdrawal)
     accepted = State(*decision.verdict)
     if coverage.counting is not None:
         return phases.plan_uncounted(seen, accepted, coverage.counting, now)

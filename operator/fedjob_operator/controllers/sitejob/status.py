@@ -54,6 +54,7 @@ def compose(seen: ObservedSite, step: SiteStep, accepted: State, now: datetime, 
         "approvedDigest": before.get("approvedDigest") or seen.kept_approval,
         "signedBy": seen.signed_by,
         "decidedBy": seen.decided_by,
+        "withdrawal": seen.withdrawal,
         "budget": seen.cost,
         "conditions": conditions,
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import Final
 
 from fedjob.api import SiteJobSpec
 from fedjob.base.text.sanitize import one_line
@@ -19,13 +20,15 @@ from fedjob.trust.policy.verdict import Verdict
 from ...resources.observed import ObservedSite, stamp
 from . import script_run
 
+_MOST_CLOSURE_BYTES: Final = 800  # a person's name and reason fit
+
 
 @dataclass(frozen=True)
 class Coverage:
     """A decision, and the part that the job's study has in it.
 
     approval: the one under which the job runs. approver: who has approved the job, alone or with that study.
-    ended: when an approval of the study has ended, if the job waits since then.
+    ended: when an approval of the study has ended, if the job waits since then. withdrawal: who has ended it, and why.
     counting: the register to store so that an approval has counted the job.
     """
 
@@ -33,6 +36,7 @@ class Coverage:
     approval: StudyApproval | None = None
     approver: str | None = None
     ended: str | None = None
+    withdrawal: str | None = None
     counting: Register | None = None
 
 
@@ -71,7 +75,7 @@ def apply_approvals(seen: ObservedSite, spec: SiteJobSpec, decision: Decision, n
         return Coverage(_accept(decision, counted), counted, counted.by)
     if not is_over and (with_room := next((each for each in covering if not each.explain_closure(now)), None)):
         return Coverage(decision, ended=ended, counting=register.count(with_room, job))
-    return Coverage(_explain_wait(decision, covering or register.list_for(job), now), ended=ended)
+    return _explain_wait(Coverage(decision, ended=ended), covering or register.list_for(job), now)
 
 
 def _find_pinning(register: Register, job: StoredJob, now: datetime) -> StudyApproval | None:
@@ -112,10 +116,11 @@ def _accept(decision: Decision, approval: StudyApproval) -> Decision:
     return replace(decision, verdict=Verdict("True", ACCEPTED, message))
 
 
-def _explain_wait(decision: Decision, approvals: Sequence[StudyApproval], now: datetime) -> Decision:
-    """Return a decision whose message begins with why the last of these approvals takes no job, if it does not."""
-    closure = approvals[-1].explain_closure(now) if approvals else ""
-    if not closure:
-        return decision
-    message = f"the study's approval {one_line(closure, 400)}; {decision.verdict.message}"
-    return replace(decision, verdict=decision.verdict._replace(message=message))
+def _explain_wait(waiting: Coverage, approvals: Sequence[StudyApproval], now: datetime) -> Coverage:
+    """Return a waiting job's coverage with why the last of these approvals takes no job, if it does not."""
+    if not approvals or not approvals[-1].explain_closure(now):
+        return waiting
+    closure = f"the study's approval {one_line(approvals[-1].explain_closure(now), _MOST_CLOSURE_BYTES)}"
+    verdict = waiting.decision.verdict
+    decision = replace(waiting.decision, verdict=verdict._replace(message=f"{closure}; {verdict.message}"))
+    return replace(waiting, decision=decision, withdrawal=closure if approvals[-1].withdrawal else None)

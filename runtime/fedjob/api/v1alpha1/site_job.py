@@ -279,6 +279,10 @@ class SiteJobStatus(Status):
     decided_by: DecidingRule | None = Field(
         default=None, description="The rule behind the reasons Accepted and NeedsApproval of the condition Accepted."
     )
+    withdrawal: Sentence | None = Field(
+        default=None,
+        description="Who has withdrawn the approval of the job's study and why, if the job waits for that.",
+    )
     signed_by: Signer | None = Field(
         default=None, description="Who asks for the job, if the matching rule has from.issuers and so has verified it."
     )

@@ -251,6 +251,9 @@ class SiteState(Part):
     drift: Amount | None = Field(
         default=None, description="Euclidean distance of the site's last update from the model that it started from."
     )
+    withdrawn: bool | None = Field(
+        default=None, description="True if the site has withdrawn its approval of the study. The message says why."
+    )
     keeps_state: bool | None = Field(
         default=None, description="True if the site has reported that the script's state outlives its pod."
     )

@@ -48,6 +48,7 @@ class SiteView:
 
     state: in the round if its script runs, else that of its pods. reason, message: why it does not train; either may be
     "". trouble: the reason of a site that does not run, also if it is not worth showing. remedy: for that reason.
+    has_withdrawn: it has withdrawn its approval of the study, and the message says why.
     """
 
     name: str
@@ -59,6 +60,7 @@ class SiteView:
     examples: int
     restarts: int
     contribution: Contribution
+    has_withdrawn: bool
 
     @property
     def why(self) -> str:
@@ -173,6 +175,7 @@ def _describe_site(job: Raw, site: Raw) -> SiteView:
         examples=site.get("examples") or 0,
         restarts=site.get("restarts") or 0,
         contribution=from_json(Contribution, site),
+        has_withdrawn=bool(site.get("withdrawn")),
     )
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from fedjob.api.limits import REPORT_NAMES, REPORT_ROWS
 from fedjob.base.text.formatting import bytes_text, metric_text, names_text, plural, round_text, seconds_text
+from fedjob.jobfile import JobFileError, defaults, loads
 from fedjob.results.report.classifier_plots import curve_charts, importance_charts
 from fedjob.results.report.estimate_files import render_files
 from fedjob.results.report.estimates import count_sample, tabulate_estimates
@@ -29,6 +30,7 @@ from fedjob.telemetry.contribution import has_example_counts
 from fedjob.telemetry.coverage import describe_interval, pooled_sites
 from fedjob.telemetry.records import HISTORY_FILE, METRICS_FILE, RoundRecord, Status
 from fedjob.telemetry.table_csv import DERIVED_FILES, TABLES_FILE, write_csv
+from fedjob.trust.approvals.study import Description, describe_study
 
 REPORT_FILE = "report.html"
 
@@ -59,7 +61,7 @@ def build(run_folder: Path, target: Path | None = None) -> Path:
     if target is None and outcome.status.ended:  # a full disk may have left the run without them
         _write_missing_files(outcome, run_folder)
     if target is None or target.suffix.lower() != ".csv":
-        return write(target or run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
+        return write(target or run_folder / REPORT_FILE, _render_folder(outcome, run_folder))
     if not outcome.tables:
         raise ValueError(f"{target}: the run has no table, such as that of a regression; write a .html file instead")
     return write(target, write_csv(outcome.tables))
@@ -71,7 +73,7 @@ def write_reports(run_folder: Path) -> Path:
     for name in DERIVED_FILES:
         (run_folder / name).unlink(missing_ok=True)  # of an earlier attempt
     _write_missing_files(outcome, run_folder)
-    return write(run_folder / REPORT_FILE, render(outcome, _job_file(run_folder)))
+    return write(run_folder / REPORT_FILE, _render_folder(outcome, run_folder))
 
 
 def _write_missing_files(outcome: Outcome, run_folder: Path) -> None:
@@ -83,13 +85,15 @@ def _write_missing_files(outcome: Outcome, run_folder: Path) -> None:
             write(run_folder / name, text)
 
 
-def render(outcome: Outcome, job_file: str = "") -> str:
-    """Return the page's HTML. job_file: text of the job file, shown at the end."""
+def render(outcome: Outcome, job_file: str = "", study: Description | None = None) -> str:
+    """Return the page's HTML. job_file: text of the job file, shown at the end. study: that the job belongs to."""
     many = len(outcome.sites) > LINED_SITES
     return fill(
         "report.html.j2",
         outcome=outcome,
         status=outcome.status,
+        study=study,
+        kind=_name_kind(outcome),
         tiles=_tiles(outcome),
         cost_tiles=_cost_tiles(outcome),
         estimates=tabulate_estimates(outcome.estimates) if outcome.estimates else None,
@@ -131,6 +135,25 @@ def _job_file(run_folder: Path) -> str:
         return (run_folder / "job.yaml").read_text(encoding="utf-8")
     except FileNotFoundError:
         return ""
+
+
+def _render_folder(outcome: Outcome, run_folder: Path) -> str:
+    job_file = _job_file(run_folder)
+    return render(outcome, job_file, _read_study(job_file))
+
+
+def _read_study(job_file: str) -> Description | None:
+    try:
+        study = loads(job_file, warn=False, defaults_version=defaults.UNRECORDED).spec.study
+    except JobFileError:  # the records alone still make a report
+        return None
+    return describe_study(study.title, study.purpose, study.ethics_reference) if study else None
+
+
+def _name_kind(outcome: Outcome) -> str:
+    if outcome.has_own_models:
+        return "Baseline in which each site trains alone"
+    return "Federated analysis" if outcome.is_analysis else "Federated training"
 
 
 def _tiles(outcome: Outcome) -> list[Tile]:

@@ -3,6 +3,7 @@
 import math
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from fedjob.api.limits import REPORT_NAMES
 from fedjob.base.text.formatting import plural, round_text
@@ -165,7 +166,9 @@ def logged_charts(outcome: Outcome) -> list[Chart]:
     for value in outcome.logged:
         series.setdefault(value.key, {}).setdefault(value.site, []).append(value)
     end = max([final_position(outcome), *(value.round + 2 for value in outcome.logged)])
-    return [_logged_chart(outcome, key, series[key], end) for key in outcome.logged_keys[: REPORT_NAMES.value]]
+    charts = [_logged_chart(outcome, key, series[key], end) for key in outcome.logged_keys[: REPORT_NAMES.value]]
+    scores = set(outcome.metric_names)
+    return [replace(chart, title=f"{chart.title} (logged)") if chart.title in scores else chart for chart in charts]
 
 
 def _logged_chart(outcome: Outcome, key: str, by_site: dict[str, list[LoggedValue]], end: int) -> Chart:

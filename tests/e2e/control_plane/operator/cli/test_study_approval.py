@@ -105,6 +105,14 @@ def test_a_withdrawal_reaches_jobs_with_their_own_approval(site, shared_operator
     assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval"] * 2
     assert "withdrawn by limited; reason: no consent" in site.view("other")["earlier"]
 
+    def read_at_hub():
+        [entry] = site.admin.get(names.FEDERATED_JOB, site.namespace, "other")["status"]["sites"]
+        return entry.get("withdrawn"), entry["message"]
+
+    until(
+        "the hub", lambda: read_at_hub() == (True, "the study's approval was withdrawn by limited; reason: no consent")
+    )
+
     approve_alone("other")
     assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Accepted"]
     site.run(*withdrawal)
