@@ -18,6 +18,8 @@ def wanted_digest(job):
         return None  # the status is about an earlier spec
     if job["spec"].get("approval", {}).get("decision") == "Denied":
         return None  # only a person lifts a denial
+    if "studyEnded" in status.get("decidedBy", {}):
+        return None  # only a person approves again after a withdrawal or an end date
     accepted = next(condition for condition in status["conditions"] if condition["type"] == "Accepted")
     found = DIGEST.search(accepted["message"]) if accepted["reason"] == "NeedsApproval" else None
     return found and found[1]

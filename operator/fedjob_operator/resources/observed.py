@@ -196,7 +196,7 @@ class BatchJob:
     restrictions: digest of those under which a client was started; "" by an earlier release.
     settings: see `controllers.common.settings_digest`; "" by an earlier release.
     tracked: its pod has the sidecar for spec.tracking. outputs: CLAIM/FOLDER of a client's outputs, or "".
-    has_own_claims: its pods mount claims that the site has created for the job.
+    has_own_claims: its pods mount claims that the site has created for the job. image: of its first container.
     """
 
     name: str
@@ -217,6 +217,7 @@ class BatchJob:
     lingers: bool = False
     restrictions: str = ""
     settings: str = ""
+    image: str = ""
     tracked: bool = False
     outputs: str = ""
     has_own_claims: bool = False
@@ -549,6 +550,7 @@ def read_job(raw: Raw) -> BatchJob:
         outputs=annotations.get(OUTPUTS_ANNOTATION, ""),
         has_own_claims=OWN_CLAIMS_ANNOTATION in annotations,
         tracked=_has_tracker(spec),
+        image=_read_image(spec),
     )
 
 
@@ -564,6 +566,11 @@ def _find_final_condition(job_status: Raw) -> Raw:
 def _count_pods(job_status: Raw) -> int:
     """Return the number of pods that the Job controller has counted, in any state."""
     return sum(job_status.get(state) or 0 for state in ("active", "succeeded", "failed", "terminating"))
+
+
+def _read_image(job_spec: Raw) -> str:
+    pod_spec = (job_spec.get("template") or {}).get("spec") or {}
+    return next((container.get("image", "") for container in pod_spec.get("containers") or ()), "")
 
 
 def _has_tracker(job_spec: Raw) -> bool:

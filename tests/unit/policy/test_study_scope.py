@@ -18,7 +18,7 @@ from fedjob.cli.approvals.review_text import render_review
 from fedjob.cluster.control.study_scope import count_approvals, declare_scope, list_outliers
 from fedjob.jobfile import validate
 from fedjob.jobfile.job_series import SeriesOptions, plan_series
-from fedjob.trust.approvals import proposal, scope
+from fedjob.trust.approvals import extent, proposal, scope
 from fedjob.trust.approvals.register import Register, Withdrawal, read_register
 from fedjob.trust.approvals.review import review
 from fedjob.trust.approvals.stored import StoredJob, StoredPolicy
@@ -249,26 +249,38 @@ def test_jobs_that_can_be_subtracted_share_an_approval_only_if_the_rule_allows_i
     assert "Approval only for this job: the difference between" in show(spec, site.policy)
 
 
+def limit_budget(**budget):
+    policy = {
+        "rules": [MANUAL | {"data": ["scans"]}],
+        "data": [{"name": "scans", "claim": "scans", "budget": "ct"}],
+        "budgets": [{"name": "ct", "epsilon": 8, **budget}],
+        "pods": {"stateClaim": "state"},
+    }
+    return PolicySpec.model_validate(policy)
+
+
+def test_a_study_is_compared_with_the_budget_at_the_delta_that_the_site_charges():
+    spec = describe(declared={"maxJobs": 1}, privacy={"differential": NOISE | {"epsilon": 3}}, data="scans")
+    policy = limit_budget(delta=1e-7)
+    charged = decide(policy, assign(spec).spec, NOW).quote.cost
+    assert 3.5 < charged <= extent.sum_charges(assign(spec).spec, policy) < charged + 0.001
+
+
 @pytest.mark.parametrize(
-    ("rounds", "most"), [({"values": ["3", "5e1"]}, "50"), ({"min": 1, "max": 1e12}, "1,000,000,000,000")]
+    ("rounds", "most"),
+    [({"values": ["3", "5e1"]}, "50"), ({"min": 1, "max": 1e12}, "100,000"), ({"values": ["3", "1e999"]}, "100,000")],
 )
 def test_the_review_describes_the_strongest_job_of_a_study(rounds, most):
     vary = [{"field": scope.EPSILON, "values": ["1", "6"]}, {"field": "workflow.rounds", **rounds}]
     fields = {"privacy": {"differential": NOISE | {"epsilon": 1}}, "workflow": {"rounds": 3}, "data": "scans"}
     spec = describe(declared={"vary": vary, "maxJobs": 4, "baseline": True}, **fields)
-    policy = {
-        "rules": [MANUAL | {"data": ["scans"]}],
-        "data": [{"name": "scans", "claim": "scans", "budget": "ct"}],
-        "budgets": [{"name": "ct", "epsilon": 8}],
-        "pods": {"stateClaim": "state"},
-    }
-    page = show(spec, PolicySpec.model_validate(policy))
+    page = show(spec, limit_budget())
     assert f"FedAvg, up to {most} rounds" in page
     assert f"in each of {most} rounds" in page
     assert "Baselines any of the jobs may train on this site's data alone" in page
     assert "ε 6 at δ 1e-05 over the whole job" in page
     assert "at most ε 24 at δ 4e-05, with up to ε 6 for each job" in page
-    assert "the total is 3 times the site's budget ct, which allows ε 8" in page
+    assert "up to ε 24 at δ 1e-05, or 3 times the site's budget ct, which allows ε 8" in page
     assert not re.search(r"\b3 rounds|ε 1\b", page)
 
 

@@ -84,7 +84,13 @@ def _is_outdated(context: Context, job: BatchJob) -> bool:
         return True
     if settings_digest.has_changed(job, settings_digest.of_client(context.spec)):
         return True
-    return _has_other_restrictions(context, job)
+    return _lacks_pinned_image(context, job) or _has_other_restrictions(context, job)
+
+
+def _lacks_pinned_image(context: Context, job: BatchJob) -> bool:
+    """Return whether a Job has started with a tag before its study was approved. A mirror changes only the name."""
+    _, separator, digest = context.client.pinned_image.partition("@")
+    return not job.image.endswith(separator + digest)
 
 
 def _has_other_restrictions(context: Context, job: BatchJob) -> bool:

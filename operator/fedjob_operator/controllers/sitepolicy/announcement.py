@@ -9,6 +9,7 @@ from typing import Any
 
 from fedjob.api.limits import WEBHOOK_LINES
 from fedjob.base.text.formatting import plural
+from fedjob.trust.approvals.scope import allows_differencing
 from fedjob.trust.approvals.stored import StoredJob
 
 from ... import names
@@ -42,7 +43,7 @@ def read_waiting_job(raw: Raw) -> WaitingJob | None:
         subject = [spec["job"]["uid"], job.digest]
     except ValueError:  # of a later version; it is about to be refused
         return None
-    if "scope" in study:  # other code is another request
+    if "scope" in study and not allows_differencing(job.spec):  # other code is another request
         subject = [spec["job"]["namespace"], study, spec["trainer"].get("files"), spec["trainer"]["image"]]
     return WaitingJob(
         request=names.digest(json.dumps(subject, sort_keys=True), 10),

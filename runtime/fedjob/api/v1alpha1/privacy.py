@@ -14,6 +14,7 @@ Metrics = Literal["Send", "Withhold"]
 
 FEWEST_MASKED, MOST_MASKED = 3, 32  # sites in a secure sum
 DEFAULT_BATCH_SIZE = 64
+MOST_EPSILON = 1000
 
 
 class Calibration(Part):
@@ -31,7 +32,7 @@ class Differential(Part):
         "fedjob.private, and each site states its examples. Site: all of a site's data, with any script; it needs far "
         "more noise."
     )
-    epsilon: float = Field(ge=0.1, le=1000, description="Privacy loss ε of the whole job, at each site.")
+    epsilon: float = Field(ge=0.1, le=MOST_EPSILON, description="Privacy loss ε of the whole job, at each site.")
     delta: float = Field(
         default=1e-5,
         ge=1e-12,

@@ -10,6 +10,7 @@ from fedjob.api.v1alpha1.disclosure import RESULTS, Disclosure
 from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, MetricName, Part, hide_default
 from fedjob.api.v1alpha1.traits import Traits
 
+MOST_ROUNDS: Final = 100_000
 DEFAULT_TYPE: Final = "FedAvg"
 DEFAULT_ENCRYPTED_TYPE: Final = "Swarm"  # suggested to a job that must keep its models from the server
 GOAL_DESCRIPTION: Final = (
@@ -66,7 +67,7 @@ class Workflow(Part):
     waits_for_required: ClassVar[bool] = True
 
     type: str = Field(description="Algorithm of the workflow.")
-    rounds: int = Field(ge=1, le=100_000, description="Number of rounds. Only cross-site evaluations accept 0.")
+    rounds: int = Field(ge=1, le=MOST_ROUNDS, description="Number of rounds. Only cross-site evaluations accept 0.")
     quorum: int | None = Field(
         default=None,
         ge=1,

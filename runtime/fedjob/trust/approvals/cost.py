@@ -69,14 +69,14 @@ def read_cost(job: StoredJob, policy: StoredPolicy) -> Cost | None:
         budget=budget.name,
         limit=budget.epsilon,
         delta=budget.delta,
-        epsilon=quoted["cost"] if quoted else _compute_epsilon(policy.spec, job.spec),
+        epsilon=quoted["cost"] if quoted else compute_epsilon(policy.spec, job.spec),
         spent=_read_spent(policy, budget.name),
         total=quoted.get("total"),
         is_charged=quoted.get("charged"),
     )
 
 
-def _compute_epsilon(policy: PolicySpec, spec: SiteJobSpec) -> float | None:
+def compute_epsilon(policy: PolicySpec, spec: SiteJobSpec) -> float | None:
     """Return the ε of a job's rounds; None if it has no noise, or invalid settings."""
     if any(protections.objections(spec)):
         return None

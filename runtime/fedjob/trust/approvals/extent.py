@@ -8,6 +8,7 @@ from __future__ import annotations
 from ...api import PolicySpec, SiteJobSpec
 from ..policy.budgets import budget_of, shown
 from . import scope
+from .cost import compute_epsilon
 from .outbound import Statement
 
 
@@ -15,6 +16,20 @@ def sum_epsilon(spec: SiteJobSpec) -> float | None:
     """Return the greatest total ε of an assignment's study; None without differential privacy."""
     noise = scope.find_strongest(spec).privacy.differential
     return None if noise is None else _count_jobs(spec) * noise.epsilon
+
+
+def sum_charges(spec: SiteJobSpec, policy: PolicySpec | None) -> float | None:
+    """Return the most that an assignment's study takes from the budget of its data; None without one, or without noise."""
+    strongest = scope.find_strongest(spec)
+    noise = strongest.privacy.differential
+    budget = budget_of(policy, spec.data) if policy else None
+    if policy is None or budget is None or noise is None:
+        return None
+    costs: list[float | None] = [noise.epsilon]
+    if budget.delta < noise.delta:  # the site charges at its own δ, at which the same noise has a greater ε
+        with_own_rounds = strongest.model_copy(update={"workflow": spec.workflow})
+        costs += [compute_epsilon(policy, each) for each in (spec, with_own_rounds, strongest)]
+    return _count_jobs(spec) * max(filter(None, costs))
 
 
 def describe_extent(spec: SiteJobSpec, policy: PolicySpec | None) -> tuple[Statement, ...]:
@@ -40,15 +55,16 @@ def _describe_total(strongest: SiteJobSpec) -> str:
 
 
 def _compare_with_budget(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
-    total = sum_epsilon(spec)
+    total = sum_charges(spec, policy)
     budget = budget_of(policy, spec.data) if policy else None
     if total is None or budget is None:
         return ""
     size = f"the site's budget {budget.name}, which allows ε {budget.epsilon:g} for all studies together"
+    charge = f"up to ε {shown(total)} at δ {budget.delta:g}"
     if total <= budget.epsilon:
-        return f"the total is {total / budget.epsilon:.0%} of {size}"
+        return f"{charge}, or {total / budget.epsilon:.0%} of {size}"
     return (
-        f"the total is {total / budget.epsilon:.3g} times {size}. This study can use all that is left, and the site "
+        f"{charge}, or {total / budget.epsilon:.3g} times {size}. This study can use all that is left, and the site "
         "then refuses every further job on this data"
     )
 

@@ -16,7 +16,9 @@ from pydantic import ValidationError
 
 from ...api import SiteJobSpec
 from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
+from ...api.v1alpha1.privacy import MOST_EPSILON
 from ...api.v1alpha1.study import VARIABLE_FIELD, Variation
+from ...api.v1alpha1.workflow import MOST_ROUNDS
 from ...api.v1alpha1.workflows.baseline import DROPPED_OF_PRIVACY, TRAINING, describe_baseline
 from ..policy.approval import covered
 from .outbound import describe_outbound
@@ -73,12 +75,13 @@ def find_baseline(spec: SiteJobSpec) -> SiteJobSpec | None:
 def find_strongest(spec: SiteJobSpec) -> SiteJobSpec:
     """Return an assignment with the most rounds and the greatest ε of its study.
 
-    It is only described, and not validated: a range may end at a value that no job can have.
+    It is only described, and not validated: the site may refuse this combination, and accept a similar one.
     """
-    workflow = spec.workflow.model_copy(update={"rounds": int(_find_greatest(spec, _ROUNDS))})
+    rounds = int(min(_find_greatest(spec, _ROUNDS), MOST_ROUNDS))
+    workflow = spec.workflow.model_copy(update={"rounds": rounds})
     privacy = spec.privacy
     if privacy.differential is not None:
-        noise = privacy.differential.model_copy(update={"epsilon": _find_greatest(spec, EPSILON)})
+        noise = privacy.differential.model_copy(update={"epsilon": min(_find_greatest(spec, EPSILON), MOST_EPSILON)})
         privacy = privacy.model_copy(update={"differential": noise})
     return spec.model_copy(update={"workflow": workflow, "privacy": privacy})
 
@@ -102,8 +105,7 @@ def allows_differencing(spec: SiteJobSpec) -> bool:
 
     No declared field has to vary for that: a script can choose its rows by the job's name, and data grows.
     """
-    has_several_jobs = spec.scope is not None and spec.scope.max_jobs > 1
-    return has_several_jobs and spec.workflow.find_threshold() is not None
+    return spec.workflow.find_threshold() is not None
 
 
 def explain_prohibition(rule: Rule, spec: SiteJobSpec) -> str:

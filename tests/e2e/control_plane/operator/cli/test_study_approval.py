@@ -119,6 +119,24 @@ def test_a_withdrawal_reaches_jobs_with_their_own_approval(site, shared_operator
     assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Denied"]
 
 
+@pytest.mark.security
+def test_a_job_that_runs_its_tag_restarts_with_the_image_that_its_study_pins(site, shared_operator):
+    def list_images():
+        site.kubelet.bury()
+        jobs = site.admin.list(names.JOB, site.namespace, f"{names.JOB_LABEL}=pilot,{names.ROLE_LABEL}={CLIENT}")
+        return [job["spec"]["template"]["spec"]["containers"][0]["image"] for job in jobs]
+
+    decide(site.admin, site.namespace, rules=[MANUAL | {"anyEnv": True}])
+    submit_fold(site, "pilot")
+    site.run("approve", "pilot", "--digest", site.view("pilot")["digest"], PATIENT)
+    site.kubelet.run(SERVER, 1)
+    site.kubelet.run(CLIENT, 1)
+    assert list_images() == [IMAGE]
+    submit_fold(site, "second", "1")
+    approve_study(site, "second")
+    until("the pinned image", lambda: list_images() == [PINNED])
+
+
 @pytest.mark.nightly
 def test_a_study_expires_and_can_be_denied(site, shared_operator):
     decide(site.admin, site.namespace, rules=[MANUAL | {"anyEnv": True}])
