@@ -512,7 +512,7 @@ def measure_spread_error(a: Profile, b: Profile) -> float:
 
 def _cosine(a: Block, b: Block) -> float:
     """Return how well two vectors of z-scores agree, from -1 to 1, where either is clearly not 0."""
-    clear = np.maximum(np.abs(a), np.abs(b)) >= _ERRORS + 1
+    clear = np.maximum(np.abs(a), np.abs(b)) >= _CLEAR
     lengths = np.linalg.norm(a[clear]) * np.linalg.norm(b[clear])
     return float(a[clear] @ b[clear] / lengths) if lengths else 0.0
 

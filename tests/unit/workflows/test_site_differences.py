@@ -279,6 +279,11 @@ def test_a_site_whose_only_clear_association_agrees_is_not_opposite():
     assert not site_differences.compare_effects("x", {site: np.array(own) for site, own in z_scores.items()})
 
 
+def test_a_site_is_not_opposite_because_of_an_association_that_is_unclear_there():
+    z_scores = {"a": [0.8, 3.9], "b": [-9.0, -0.9], "c": [-8.0, -0.8]}
+    assert not site_differences.compare_effects("x", {site: np.array(own) for site, own in z_scores.items()})
+
+
 def test_small_sites_reveal_an_opposite_one_together():
     effects = {site: np.array([z, z / 2]) for site, z in zip("abcde", (3.1, 3.5, -4.4, 3.7, 3.9), strict=True)}
     (found,) = site_differences.compare_effects("x", effects)
