@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
 from ...telemetry.records import Moments
+from ..small_groups import is_small
 
 
 class Count(NamedTuple):
@@ -17,11 +18,6 @@ class Count(NamedTuple):
 
     value: int
     is_bound: bool = False
-
-
-def is_small(count: int, min_count: int) -> bool:
-    """Return whether a count must not be published."""
-    return 0 < count < min_count
 
 
 def is_evident(count: int, rows: int, min_count: int) -> bool:

@@ -18,6 +18,7 @@ from ...api.limits import ANSWER_TEXT
 from ...api.v1alpha1.workflows.statistics import LARGEST
 from ...tensors.tree import Block
 from .. import placeholders
+from ..small_groups import count_differing, is_small, is_small_group
 from . import grids
 
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
@@ -119,13 +120,11 @@ def summarize_tally(counts: Block, unit: str, min_count: int) -> tuple[list[floa
 
 def moments(values: Block, min_count: int) -> list[float]:
     """Return the first round's row. values: float64 [n], finite."""
-    if len(values) < min_count:
+    differing = count_differing(values)
+    if not len(values) or is_small_group(len(values), differing, min_count):
         return [0, 0, 0]
-    differing = len(values) - np.unique(values, return_counts=True)[1].max()
     if not differing:
         return [len(values), float(values[0]), 0.0]  # a computed mean of 0.1 is not exact, and would give a variance
-    if differing < min_count:
-        return [0, 0, 0]  # the mean would count the few values that differ from the rest, or reveal a single one
     mean = values.mean()
     return [len(values), float(mean), float(np.square(values - mean).sum())]
 
@@ -147,7 +146,7 @@ def _suppress_bins(cells: Block, min_count: int) -> list[float]:
     if total < min_count:
         return [0] * (len(cells) + 1)
     counts = np.where(cells < min_count, 0, cells)
-    if 0 < total - counts.sum() < min_count:  # the total would reveal a small cell, so the next one goes too
+    if is_small(total - counts.sum(), min_count):  # the total would reveal a small cell, so the next one goes too
         counts[min(np.flatnonzero(counts), key=counts.item)] = 0
     return [*counts.tolist(), total - int(counts.sum())]
 

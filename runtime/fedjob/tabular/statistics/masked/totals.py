@@ -18,6 +18,7 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
 from ....tensors.tree import Block
+from ...small_groups import is_small_group
 from ...sums import digits
 from .. import summaries
 from .ranks import sort_keys
@@ -51,8 +52,8 @@ class FeatureTotals:
         total = Fraction(digits.read_integer(first.tolist()), _SCALE)
         squares = Fraction(digits.read_integer(second.tolist()), _SCALE**2) - total**2 / count
         most_equal = sketch.reshape(_HASHES, _BUCKETS).max(axis=1).min()
-        has_rare_values = squares != 0 and count - most_equal < min_count
-        if count < min_count or has_rare_values:
+        differing = max(count - most_equal, 1) if squares else 0
+        if is_small_group(count, differing, min_count):
             return None
         return [count, float(total / count), float(squares)]
 

@@ -20,8 +20,9 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.statistics import LARGEST, Feature, StatisticsOptions
 from ....tensors.tree import Block
+from ...small_groups import is_small
 from .. import grids
-from ..missing import is_evident, is_small
+from ..missing import is_evident
 from . import suppression
 
 KEY: Final = "table"  # in the meta of a task and of its result

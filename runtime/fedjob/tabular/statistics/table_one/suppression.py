@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from ....tensors.tree import Block
+from ...small_groups import is_small
 from .. import summaries
 
 Entry = Sequence[float | None] | None
@@ -22,7 +23,7 @@ None stands for whatever is suppressed.
 
 def suppress_counts(counts: Sequence[int], min_count: int) -> list[int | None]:
     """Return counts whose total is public, with None for the hidden ones."""
-    if not any(0 < count < min_count for count in counts):
+    if not any(is_small(count, min_count) for count in counts):
         return list(counts)
     return suppress_beside(counts, 0, min_count)
 
@@ -83,7 +84,7 @@ def _collect_rest(by_group: Sequence[Block], entries: Sequence[Entry]) -> Block:
 
 
 def _count(positions: Block, categories: int, min_count: int) -> Entry:
-    if 0 < len(positions) < min_count:
+    if is_small(len(positions), min_count):
         return None
     counts = np.bincount(positions.astype(np.int64), minlength=categories).tolist()
     return [len(positions), *suppress_counts(counts, min_count)]
