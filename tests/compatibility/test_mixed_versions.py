@@ -56,10 +56,15 @@ def test_the_model_does_not_depend_on_the_version_of_the_sites(job_file, server,
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("server", SERVERS)
-def test_a_masked_regression_does_not_depend_on_the_version_of_a_site(server, run_mixed):
-    mixed, uniform = (run_mixed("regression.yaml", server, other_sites) for other_sites in ("a", ""))
+def test_a_masked_regression_of_the_released_server_does_not_depend_on_the_version_of_a_site(run_mixed):
+    mixed, uniform = (run_mixed("regression.yaml", "release", other_sites) for other_sites in ("a", ""))
     assert (mixed / "tables.csv").read_bytes() == (uniform / "tables.csv").read_bytes()
+
+
+@pytest.mark.nightly
+def test_a_regression_rejects_a_site_that_lacks_disclosure_checks(run_mixed):
+    with pytest.raises(AssertionError, match="UnsupportedVersion"):
+        run_mixed("regression.yaml", "today", "a")
 
 
 @pytest.mark.rotate(2)

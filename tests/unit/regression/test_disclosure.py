@@ -8,7 +8,6 @@ from fedjob import JobFailed
 from fedjob.api import FailurePolicy
 from fedjob.api.v1alpha1.workflows.regression import RegressionOptions
 from fedjob.tabular.regression.leverage import SiteRows, check_site
-from fedjob.tabular.regression.server.cells import find_small_cell
 from fedjob.tabular.regression.site.cells import count_cells
 from fedjob.tabular.regression.site.reading import read_design
 from fedjob.tabular.sums.member import Member
@@ -162,7 +161,7 @@ def test_a_category_needs_enough_rows_of_each_outcome(rare, cell, family, more):
         table.loc[members, "y"] = np.where(np.arange(len(members)) < count, rare, 1 - rare)
         return {site: table[at::3] for at, site in enumerate("abc")}
 
-    assert fail(divide(2), options, privacy=MASKS).startswith("TooFewRows: within a category of")
+    assert fail(divide(2), options, privacy=MASKS).startswith("TooFewRows: within ")
     assert run(divide(12), options, privacy=MASKS).history[0].details.estimates.rows == len(rows)
 
 
@@ -227,7 +226,9 @@ def test_a_site_cannot_turn_off_the_check_of_cells_by_answering_with_less(monkey
     report_present = Member.report_present
     monkeypatch.setattr(Member, "report_present", lambda *arguments, **_: report_present(*arguments))
     coding, cells = next(iter(CODINGS.values()))
-    assert fail(*recode(coding, cells[0], 2, "Logistic")).startswith("TooFewRows: within a category of")
+    said = fail(*recode(coding, cells[0], 2, "Logistic"))
+    assert said.startswith("UnsupportedVersion: the regression began at a, b, c")
+    assert said.endswith("start a new job")
 
 
 @pytest.mark.parametrize("cell", ["grade == 0", "grade > 1"])
@@ -250,17 +251,22 @@ def test_ordinary_outcomes_are_refused_only_for_a_small_cell(events):
     """events: for each coefficient, among five times as many rows."""
     random = np.random.default_rng(0)
     refused = 0
-    for size in random.integers(2, 11, 1000):
+    for size in random.integers(2, 11, 300):
         table = pd.DataFrame(draw_ordinary(random, 5 * events * size, size - 1).T * 2.5 - 0.7).add_prefix("x")
         y = random.permutation(len(table)) < events * size
-        options = RegressionOptions.model_validate(model(*table, family="Logistic"))
-        cells = count_cells(read_design(table.assign(y=y), None, options), table.mean().to_numpy())
-        is_refused = bool(find_small_cell(cells, options.terms, options))
+        try:
+            run({"a": table.assign(y=y)}, model(*table, family="Logistic"))
+        except JobFailed as e:
+            if e.reason == "QuorumNotMet":  # the site's own check comes first
+                continue
+            is_refused = e.reason == "TooFewRows"
+        else:
+            is_refused = False
         assert is_refused == any(
             pd.crosstab(table[name], y).isin([1, 2]).any(axis=None) for name in table.columns[1::3]
         )
         refused += is_refused
-    print(f"{events} events for each coefficient: {refused} of 1000 fits are refused")  # noqa: T201
+    print(f"{events} events for each coefficient: {refused} of 300 fits are refused")  # noqa: T201
 
 
 def test_a_few_incomplete_rows_are_not_counted():

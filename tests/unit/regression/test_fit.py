@@ -9,7 +9,6 @@ import pytest
 from scipy import stats
 
 from fedjob.tabular.regression.server import student_t
-from fedjob.tabular.regression.site import participant
 from fedjob.tabular.sums import digits
 from fedjob.telemetry.records import Table
 from fedjob.telemetry.table_csv import write_csv
@@ -110,15 +109,6 @@ def test_rare_counts_that_cluster_get_robust_errors_although_their_deviance_is_l
     options = {"family": "Poisson", "outcome": "y", "predictors": [{"name": "age"}]}
     assert fit_pooled(tables, options).deviance < 2000
     assert_pooled(table_of(run(tables, options).history), tables, options | {"standardErrors": "Robust"})
-
-
-def test_overdispersed_counts_are_scaled_if_a_site_sends_no_residuals(monkeypatch):
-    monkeypatch.setattr(participant, "OFFERS_RESIDUALS", "unknown")
-    table = hospitals("Poisson")["a"]
-    tables, options = {"a": table.assign(y=4 * table.y)}, describe_model("Poisson")
-    expected = fit_pooled(tables, options)
-    errors = table_of(run(tables, options).history).columns["std. error"]
-    np.testing.assert_allclose(errors, expected.bse * np.sqrt(expected.deviance / expected.df_resid), rtol=1e-6)
 
 
 def test_a_column_far_from_zero_keeps_its_precision():

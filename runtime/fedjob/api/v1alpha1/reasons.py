@@ -545,7 +545,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Drop a predictor that the message names, or merge its categories, then submit the job again.",
             ),
             "TooFewRows": Reason(
-                "With pooled thresholds, the result could disclose a few rows, or fewer than three sites have rows.",
+                "A regression could disclose a few rows, or with pooled thresholds fewer than three sites have rows.",
                 "Merge rare categories, use fewer terms or add sites, then submit the job again.",
             ),
             "NotConverged": Reason(
@@ -554,8 +554,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             **{reason: Reason(kind.meaning, _MEND_DEFECT) for reason, kind in defects.KINDS.items()},
             "UnsupportedVersion": Reason(
-                "The fedjob in a training image is too old for the job; the message has both versions.",
-                "Rebuild the image with the hub's release, then resume the job.",
+                "The fedjob in a training image is too old for the job; the message has the version that it needs.",
+                "Rebuild the image with the hub's release, then resume the job. Submit a regression as a new job.",
             ),
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",

@@ -89,7 +89,7 @@ class Cells:
     """The cross-tabulation of everyone, of two splits of each of the design's columns, and of the events.
 
     vetoes: for each of these, the number of sites at which it is no category; see `site.cells`.
-    counts: the rows, or the events, that each two of them share.
+    counts: the rows, or the events, that each two of them share, among the rows that affect the fit.
     """
 
     vetoes: Block

@@ -51,7 +51,7 @@ def _analyze(peers: ServerPeers, cohort: Cohort, options: RegressionOptions, quo
     findings = find_differences(cohort, sample, options)
     if options.is_pooled:
         check_pooled_design(cohort, sample, options)
-    check_cells(sample, options)
+    check_cells(cohort, sample, options)
     # This follows the checks, since the request can have pooled moments.
     mistakes, findings = ask_for_mistakes(cohort, sample, findings, options)
     peers.require_accepted(*mistakes)

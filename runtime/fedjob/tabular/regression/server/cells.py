@@ -4,39 +4,80 @@ No combination of columns isolates the only event among 46 married patients, so 
 of such a category and its standard error give the number of its events.
 
 `site.cells` finds the categories. A *cell* is a set of rows whose indicator is a combination of theirs. The number of rows
-that two categories share shows whether one lies within the other.
+that two categories share shows whether one lies within the other. Each cell must pass the rule of
+`small_groups`, among the rows that contribute to its estimate.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
 from ....api.v1alpha1.workflows.regression import RegressionOptions
+from ....base.text.formatting import names_text
 from ....tensors.tree import Block
+from ...small_groups import is_small_group
+from ...sums.cohort import Cohort
 from ..sums import Cells
+from ..tasks import Cell, Request
+from .sample import Sample
 
 _PASSES: Final = 4
 
 
-def find_small_cell(cells: Cells, terms: Sequence[str], options: RegressionOptions) -> list[str]:
-    """Return the terms of a cell with too few events, or too few rows without one; none if there is no such cell."""
-    if cells.vetoes[-1]:
-        return []
-    categories = _select_categories(cells)
-    shared = cells.counts[np.ix_(categories, categories)]
-    has_two_outcomes = options.family != "Cox" and cells.counts[-1, -1] == cells.counts[0, -1]
+def find_small_cell(
+    cohort: Cohort, sample: Sample, table: Cells, min_count: int, *, within_sites: bool = False
+) -> Cell | None:
+    """Return a cell whose estimate rests on too few rows, or None. Raises BeginAgain and JobFailed.
 
-    for cell in itertools.chain(_list_finest_cells(shared), _list_crossed_cells(shared)):
-        events = cell @ cells.counts[categories, -1]
-        others = cell @ shared[0] - events if has_two_outcomes else 0
-        if 0 < events < options.strictest_count or 0 < others < options.strictest_count:
-            columns = {(at - 1) % len(terms) for at in categories[cell != 0] if at}
-            return [terms[at] for at in sorted(columns)]
-    return []
+    table: of the sites in the fit. within_sites: whether that fit is the estimate within sites.
+    """
+    cells = list_cells(table)
+    if not cells:
+        return None
+    request = Request(subject="Cells", centres=tuple(sample.centres.tolist()), cells=cells, within_sites=within_sites)
+    sums = cohort.add_up(request.encode(), 3 * len(cells)).total.reshape(-1, 3)
+    sizes = sums[:, 0]
+    means = sums[:, 1:] / np.maximum(sizes, 1)[:, None]
+
+    request = replace(request, subject="Contributors", cell_means=tuple(map(tuple, means.tolist())))
+    counts = cohort.add_up(request.encode(), 6 * len(cells)).total.reshape(-1, 2, 3).min(axis=2)
+    for cell, rows, (differing, with_weight) in zip(cells, sizes, counts, strict=True):
+        contributors = max(with_weight, 1) if differing else 0  # a negligible weight still shows in a standard error
+        if is_small_group(rows, contributors, min_count):
+            return cell
+    return None
+
+
+def list_cells(table: Cells) -> tuple[Cell, ...]:
+    """Return the distinct cells that have rows."""
+    categories = _select_categories(table)
+    shared = table.counts[np.ix_(categories, categories)]
+    cells = []
+    for factors in itertools.chain(_list_finest_cells(shared), _list_crossed_cells(shared)):
+        if factors @ shared[0]:
+            used = factors != 0
+            cells.append(tuple(zip(categories[used].tolist(), factors[used].tolist(), strict=True)))
+    return tuple(dict.fromkeys(cells))
+
+
+def describe_cell(cell: Cell, terms: Sequence[str], options: RegressionOptions) -> str:
+    """Return a cell as a noun phrase. The rows without any of a predictor's terms are its reference."""
+    factors = {terms[(at - 1) % len(terms)]: factor for at, factor in cell if at}
+    for predictor in options.predictors:
+        if not predictor.categories:
+            continue
+        if factors == dict.fromkeys(predictor.terms, -1):
+            reference = f"{predictor.name}={predictor.categories[0]}"
+            return f"the category {reference!r}"
+        for term in predictor.terms:
+            if factors == {term: 1}:
+                return f"the category {term!r}"
+    return f"a category of {names_text([repr(term) for term in terms if term in factors], 6)}"
 
 
 def _select_categories(cells: Cells) -> Block:

@@ -13,6 +13,7 @@ import numpy as np
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....base.text.formatting import count_text, metric_text, names_text, plural
 from ....telemetry.records import Estimate, Estimates, Missing, Table
+from ...small_groups import is_small
 from ..covariance import keep_blocks
 from . import student_t
 from .fitting import Fit, name_effect
@@ -140,7 +141,7 @@ def _read_effect(table: Table, options: RegressionOptions, effect: Estimate) -> 
 
 def _count_events(fit: Fit, options: RegressionOptions) -> int | None:
     """Return the number of events, unless it shows that only a few rows are censored."""
-    if fit.events is None or (options.family == "Cox" and 0 < fit.rows - fit.events < options.strictest_count):
+    if fit.events is None or (options.family == "Cox" and is_small(fit.rows - fit.events, options.strictest_count)):
         return None
     return round(fit.events)
 
@@ -157,8 +158,6 @@ def _describe_method(fit: Fit, options: RegressionOptions) -> Iterator[str]:
     cause = ", because the counts are overdispersed" if fit.is_overdispersed else ""
     if fit.errors == "Robust":
         yield f"Robust (sandwich) standard errors{cause}"
-    elif fit.errors == "Scaled":
-        yield f"Standard errors scaled by the deviance{cause}"
     elif fit.is_overdispersed:
         yield f"The job asks for the model's standard errors, which are too small{cause}"
 

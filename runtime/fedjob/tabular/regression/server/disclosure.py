@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from ....api.v1alpha1.privacy import FEWEST_MASKED
 from ....api.v1alpha1.workflows.regression import RegressionOptions
-from ....base.text.formatting import names_text
 from ....errors import JobFailed
 from ....tensors.tree import Block
 from ...sums.cohort import Cohort
 from .. import covariance, leverage
 from ..sums import count_triangle, unpack_triangle
 from ..tasks import Request, Subject
-from .cells import find_small_cell
+from .cells import describe_cell, find_small_cell
 from .sample import Sample
 
 
@@ -23,26 +22,41 @@ def check_pooled_design(cohort: Cohort, sample: Sample, options: RegressionOptio
     survey = sample.survey
     min_count = options.strictest_count
     is_cox = options.family == "Cox"
-    if is_cox and survey.events < min_count:
-        raise _refuse(f"all sites together have fewer than {min_count} events", "check how the outcome is coded")
+    informative_rows, *_, compared_events = survey.cells.counts[0]
+    if is_cox and compared_events < min_count:
+        raise _refuse(
+            f"all sites together have fewer than {min_count} events with other rows at risk",
+            "check how the outcome is coded",
+        )
     if survey.informative_sites < FEWEST_MASKED:
         what = f"fewer than {FEWEST_MASKED} sites have {'events' if is_cox else 'complete rows'}"
         raise _refuse(what, "check the sites' tables, or add sites")
 
-    names = sample.terms if is_cox else (*sample.terms, options.outcome)
-    rows = _PooledRows(cohort, tuple(sample.centres.tolist()), options.has_intercept + len(names))
+    least = leverage.ROWS_PER_PARAMETER * len(sample.terms)
+    if is_cox and informative_rows < least:
+        what = f"all sites together have fewer than {least} rows at risk for {len(sample.terms)} coefficients"
+        raise _refuse(what, "use fewer predictors")
+
+    request = Request(centres=tuple(sample.centres.tolist()))
+    _check_combinations(cohort, request, sample.terms if is_cox else (*sample.terms, options.outcome), options)
+    if options.weights or options.exposure or options.offset:
+        names = (*sample.terms, *options.further_columns.values())
+        _check_combinations(cohort, replace(request, of_all_columns=True), names, options)
+
+
+def _check_combinations(cohort: Cohort, request: Request, names: Sequence[str], options: RegressionOptions) -> None:
+    rows = _PooledRows(cohort, request, options.has_intercept + len(names))
     if isolating := leverage.find_isolating_columns(rows, names):
-        what = f"at all sites together, {leverage.describe_isolation(isolating, min_count)}"
+        what = f"at all sites together, {leverage.describe_isolation(isolating, options.strictest_count)}"
         remedy = "add sites" if isolating == [options.outcome] else "use fewer terms, merge rare categories"
         raise _refuse(what, f"{remedy}, or check for mistyped values")
 
 
-def check_cells(sample: Sample, options: RegressionOptions) -> None:
-    """Raise JobFailed if the result would give a small cell of the outcome."""
-    if terms := find_small_cell(sample.survey.cells, sample.terms, options):
-        category = f"a category of {names_text([repr(term) for term in terms], 6)}"
+def check_cells(cohort: Cohort, sample: Sample, options: RegressionOptions) -> None:
+    """Raise JobFailed if the result would give a small cell of the outcome. Raises BeginAgain."""
+    if cell := find_small_cell(cohort, sample, sample.survey.cells, options.strictest_count):
         few = f"fewer than {options.strictest_count} rows of all sites"
-        what = f"within {category}, {options.outcome!r} sets {few} apart"
+        what = f"within {describe_cell(cell, sample.terms, options)}, {options.outcome!r} sets {few} apart"
         raise _refuse(what, "merge rare categories, use fewer terms, or add sites")
 
 
@@ -56,7 +70,7 @@ def explain_unsafe_covariance(cohort: Cohort, sample: Sample, options: Regressio
     if not options.is_pooled:
         return f"{risk} of a site"
     size = covariance.count_products(options.family, len(sample.terms))
-    rows = _PooledRows(cohort, tuple(sample.centres.tolist()), size, of_covariance=True)
+    rows = _PooledRows(cohort, Request(centres=tuple(sample.centres.tolist()), of_covariance=True), size)
     return risk if leverage.find_isolating_columns(rows, [""]) else ""
 
 
@@ -66,12 +80,11 @@ def _refuse(what: str, remedy: str) -> JobFailed:
 
 @dataclass(frozen=True)
 class _PooledRows:
-    """The `leverage.Rows` of all sites. size: number of their columns."""
+    """The `leverage.Rows` of all sites. request: says which they are. size: number of their columns."""
 
     cohort: Cohort
-    centres: tuple[float, ...]
+    request: Request
     size: int
-    of_covariance: bool = False
 
     def multiply(self, whitenings: Sequence[Block]) -> Block:
         return unpack_triangle(self._ask("Products", whitenings, count_triangle(self.size)))
@@ -81,5 +94,5 @@ class _PooledRows:
 
     def _ask(self, subject: Subject, whitenings: Sequence[Block], count: int) -> Block:
         flat = tuple(tuple(each.ravel().tolist()) for each in whitenings)
-        request = Request(subject=subject, centres=self.centres, whitenings=flat, of_covariance=self.of_covariance)
+        request = replace(self.request, subject=subject, whitenings=flat)
         return self.cohort.add_up(request.encode(), count).total

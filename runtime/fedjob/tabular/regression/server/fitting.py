@@ -79,15 +79,14 @@ def fit_model(cohort: Cohort, sample: Sample, options: RegressionOptions) -> Fit
     problem = newton.Problem(terms, likelihood.differentiate, linear_freedom, options.has_intercept)
     maximum = newton.maximize(problem, first, options.max_iterations)
 
-    needs_residuals = options.is_robust or (options.adapts_errors and sample.offers_residuals)
+    needs_residuals = options.is_robust or options.adapts_errors
     residuals = likelihood.multiply_residuals(maximum.coefficients) if needs_residuals else None
     events = sample.survey.events
     assumes_variance = options.family == "Poisson" and not (options.is_robust or options.weights)
     overdispersed = assumes_variance and is_overdispersed(maximum, residuals, freedom, events)
-    errors: Method = "Robust" if options.is_robust else "Model"
-    if overdispersed and options.adapts_errors:
-        errors = "Robust" if needs_residuals else "Scaled"
-    covariance = estimate_covariance(errors, maximum, residuals, freedom)
+    is_robust = options.is_robust or (overdispersed and options.adapts_errors)
+    errors: Method = "Robust" if is_robust else "Model"
+    covariance = estimate_covariance(errors, maximum, residuals)
 
     uncentre = np.eye(len(terms))  # only the intercept depends on the centres
     if options.has_intercept:

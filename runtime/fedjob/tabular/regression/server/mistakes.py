@@ -26,8 +26,6 @@ def ask_for_mistakes(
 
     Raises BeginAgain and JobFailed.
     """
-    if not sample.finds_mistakes:
-        return [], findings
     names = [*sample.terms, *options.further_columns.values()]
     request = Request(subject="Mistakes", moments=_list_moments(sample) if cohort.masked else ())
     rows = 1 + own_comparison.VOTES if cohort.masked else 2

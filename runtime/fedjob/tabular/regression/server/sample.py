@@ -19,7 +19,7 @@ from ....workflows.peers import Message
 from ...sums.cohort import ALL_SITES, Cohort
 from ..leverage import ROWS_PER_PARAMETER
 from ..sums import Survey, Totals
-from ..tasks import FINDS_MISTAKES, OFFERS_RESIDUALS, TERMS, Request, TermNames
+from ..tasks import CHECKS_CELLS, TERMS, Request, TermNames
 
 
 @dataclass(frozen=True)
@@ -28,8 +28,6 @@ class Sample:
 
     terms: names of the design's columns, without the intercept. centres: of these and of the further columns.
     survey: of all sites. by_site: each site's own survey; empty under masks.
-    offers_residuals: whether every site does; see `RegressionOptions.adapts_errors`.
-    finds_mistakes: whether every site looks for them in its own columns.
     """
 
     terms: tuple[str, ...]
@@ -37,13 +35,12 @@ class Sample:
     centres: Block
     survey: Survey
     by_site: Mapping[str, Survey]
-    offers_residuals: bool
-    finds_mistakes: bool
 
 
 def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
     """Call the roll, and ask for the totals and the survey. Raises BeginAgain and JobFailed."""
     answers = cohort.enrol(Request().encode())
+    _check_releases(answers)
     terms = (*options.terms, *_agree_on_script_terms(cohort, answers, options))
     totals = Totals.unflatten(cohort.add_up(Request().encode(), Totals.count_numbers(len(terms))).total)
     _check_totals(cohort, totals, len(terms), options)
@@ -63,9 +60,15 @@ def ask_for_sample(cohort: Cohort, options: RegressionOptions) -> Sample:
         if not own.is_possible(options.family):
             cohort.reject(site, "its survey is no sum over rows")
     _check_encodings(survey, by_site, len(cohort.sites))
-    offers_residuals = all(answer.meta.get(OFFERS_RESIDUALS) is True for answer in answers.values())
-    finds_mistakes = all(answer.meta.get(FINDS_MISTAKES) is True for answer in answers.values())
-    return Sample(terms, totals, centres, survey, by_site, offers_residuals, finds_mistakes)
+    return Sample(terms, totals, centres, survey, by_site)
+
+
+def _check_releases(answers: Mapping[str, Message]) -> None:
+    """Raise JobFailed if a site lacks a part of the disclosure checks. Its answer may be that of a stored journal."""
+    if older := [site for site, answer in answers.items() if answer.meta.get(CHECKS_CELLS) is not True]:
+        what = f"the regression began at {names_text(older, 8)} with a fedjob before 0.6, which lacks disclosure checks"
+        remedy = "rebuild the training image, or upgrade fedjob in the script's environment, and start a new job"
+        raise JobFailed("UnsupportedVersion", f"{what}; {remedy}")
 
 
 def _agree_on_script_terms(

@@ -10,17 +10,14 @@ import numpy as np
 from ....tensors.tree import Block
 from .newton import Maximum
 
-Method = Literal["Model", "Robust", "Scaled"]
-"""Scaled: the model's, times the deviance for each degree of freedom, as in a quasi-Poisson model."""
+Method = Literal["Model", "Robust"]
 
 
-def estimate_covariance(method: Method, maximum: Maximum, residuals: Block | None, freedom: float) -> Block:
+def estimate_covariance(method: Method, maximum: Maximum, residuals: Block | None) -> Block:
     """Return the covariance matrix. residuals: the products of the score residuals, which robust errors need."""
     if method == "Robust":
         assert residuals is not None
         return maximum.inverse @ residuals @ maximum.inverse
-    if method == "Scaled":
-        return max(maximum.deviance / freedom, 1) * maximum.inverse
     return maximum.dispersion * maximum.inverse
 
 

@@ -52,7 +52,10 @@ def fit_within_sites(cohort: Cohort, sample: Sample, pooled: Fit, options: Regre
     ]
     if len(sites) < max(quorum, _FEWEST_SITES):
         raise NotEstimable("the outcome varies at too few sites")
-    varying = _find_varying_terms(sample, sites, options)
+    varying = _find_varying_terms(sample, sites)
+    table = reduce(add, (sample.by_site[site].cells for site in sites))
+    if find_small_cell(cohort, sample, table, options.strictest_count, within_sites=True):
+        raise NotEstimable(f"it could disclose fewer than {options.strictest_count} rows")
     terms = tuple(sample.terms[at] for at in varying)
     rows = round(sum(sample.by_site[site].rows for site in sites))
     freedom = rows - len(sites) - len(terms)
@@ -60,7 +63,7 @@ def fit_within_sites(cohort: Cohort, sample: Sample, pooled: Fit, options: Regre
     likelihood = _Likelihood(cohort, sample.centres[: len(sample.terms)], sites, varying, pooled.iterations)
     maximum = _maximize(likelihood, pooled, terms, freedom, options)
     residuals = likelihood.multiply_residuals(maximum.coefficients) if pooled.errors == "Robust" else None
-    covariance = estimate_covariance(pooled.errors, maximum, residuals, freedom)
+    covariance = estimate_covariance(pooled.errors, maximum, residuals)
     slopes = slice(len(sites), None)
     return replace(
         pooled,
@@ -73,22 +76,15 @@ def fit_within_sites(cohort: Cohort, sample: Sample, pooled: Fit, options: Regre
     )
 
 
-def _find_varying_terms(sample: Sample, sites: Sequence[str], options: RegressionOptions) -> list[int]:
-    """Return the positions of the terms that vary within sites. Raises NotEstimable if one misses a threshold.
-
-    Only the sites at which a term varies determine its coefficient, so the thresholds must hold for these alone.
-    """
+def _find_varying_terms(sample: Sample, sites: Sequence[str]) -> list[int]:
+    """Return the positions of the terms that vary within sites. Raises NotEstimable if one does so at a single site."""
     surveys = [sample.by_site[site] for site in sites]
     varies = np.array([own.compute_moments()[1].diagonal()[: len(sample.terms)] > 0 for own in surveys])
     varying = np.flatnonzero(varies.any(axis=0)).tolist()
     if not varying:
         raise NotEstimable("no predictor varies within a site")
-    for members in sorted({tuple(np.flatnonzero(varies[:, at])) for at in varying}):
-        if len(members) < _FEWEST_SITES:
-            raise NotEstimable("a term varies at only one site, whose own result it would disclose")
-        cells = reduce(add, (surveys[at].cells for at in members))
-        if find_small_cell(cells, sample.terms, options):
-            raise NotEstimable(f"it could disclose fewer than {options.strictest_count} rows")
+    if (varies.sum(axis=0)[varying] < _FEWEST_SITES).any():
+        raise NotEstimable("a term varies at only one site, whose own result it would disclose")
     return list(varying)
 
 

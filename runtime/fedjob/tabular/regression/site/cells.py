@@ -3,39 +3,108 @@
 A model can code a category in many ways: as 0 and 1, as -1 and 1, standardized, or in contrasts. So each column is split
 at its mean, which separates any two values, and at 0, which separates the levels of a contrast. The rows above a split
 form a *category* if their indicator is a combination of the model's columns.
+
+The server combines the categories into *cells*, and asks twice: for each cell's sums, and then for its contributors.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
 
 from ....tensors.tree import Block
+from ...small_groups import count_differing
 from ..sums import Cells
+from ..tasks import Request
 from .design import Design, add_intercept
 
 _TOLERANCE: Final = 0.01  # of a fitted indicator, which is 0 or 1
+_ROUNDING: Final = 1e-11  # relative difference of two outcomes that count as equal
+_NEGLIGIBLE: Final = 1e-3  # a weight, as a share of the mean in its cell
 
 
 def count_cells(design: Design, centres: Block) -> Cells:
-    """Return the counts of a site's rows. centres: the means over all sites."""
-    splits = np.vstack([design.matrix > centres[: len(design.matrix), None], design.matrix > 0])
-    is_category = _find_combinations(splits, add_intercept(design.matrix, centres))
+    """Return the counts of the rows that affect the fit. centres: the means over all sites."""
+    categories, is_category = _split_columns(design, centres)
 
-    events = design.outcome
+    outcome = design.outcome[design.is_informative]
+    events = outcome
     is_countable = True
-    if design.options.family == "Linear":
-        events = design.outcome > centres[len(design.matrix)]
-        is_countable = all(len(np.unique(design.outcome[side])) <= 1 for side in (events, ~events))
+    if design.options.family == "Cox":
+        events = design.is_compared_event[design.is_informative]
+    elif design.options.family == "Linear":
+        events = outcome > centres[len(design.matrix)]
+        is_countable = all(len(np.unique(outcome[side])) <= 1 for side in (events, ~events))
 
-    columns = np.vstack([np.ones(design.rows), splits, events])
-    is_vetoed = ~np.array([True, *is_category, is_countable])
+    columns = np.vstack([categories, events])
+    is_vetoed = ~np.append(is_category, is_countable)
     # The counts of other splits would tell the server more than the site's checked sums do. With pooled thresholds they
     # stay, as the total would otherwise describe only the smallest sites, at which every split is a category.
     if not design.options.is_pooled:
         columns[is_vetoed] = 0
     return Cells(vetoes=is_vetoed.astype(np.float64), counts=columns @ columns.T)
+
+
+def add_up_cells(design: Design, request: Request) -> Block:
+    """Return [cells, 3]: the number of rows that contribute to each cell, and the sums of their outcomes and weights."""
+    sums = []
+    for members in _select_members(design, request):
+        weight = design.weights[members].sum()
+        magnitude = 2 ** np.ceil(np.log2(weight)) if weight else 0  # the exact sum could give one row's weight
+        sums.append([members.sum(), design.response[members].sum(), magnitude])
+    return np.array(sums, np.float64)
+
+
+def count_contributors(design: Design, request: Request) -> Block:
+    """Return [cells, 2, 3]: how many rows differ from the usual outcome if that is below, at or above the cell's mean.
+
+    The first three numbers count all rows, the others only those whose weight is not negligible. The usual outcome of all
+    sites is unknown here. Each site assumes its own on each side, so the least of the three totals is a lower bound.
+    """
+    counts = []
+    for members, (mean, weight) in zip(_select_members(design, request), request.cell_means, strict=True):
+        has_weight = design.weights >= _NEGLIGIBLE * weight
+        counts.append([_count_differing_by_side(design, rows, mean) for rows in (members, members & has_weight)])
+    return np.array(counts, np.float64)
+
+
+def _count_differing_by_side(design: Design, rows: Block, mean: float) -> list[int]:
+    if design.options.family == "Cox":  # the estimate does not give the number of censored rows
+        return [int(design.outcome[rows].sum())] * 3
+    scale = np.abs([*design.outcome[rows], *design.response[rows], mean]).max() or 1
+    deviations = np.round((design.response[rows] - mean) / (_ROUNDING * scale))
+    sides = [deviations < 0, deviations == 0, deviations > 0]
+    return [int((~side).sum()) + count_differing(deviations[side]) for side in sides]
+
+
+def _select_members(design: Design, request: Request) -> Iterator[Block]:
+    """Yield, for each cell, whether each row contributes to its estimate."""
+    options = design.options
+    has_own_intercept = options.family == "Cox" or options.site_effects or request.within_sites
+    categories, is_category = _split_columns(design, np.array(request.centres))
+    categories[~is_category] = 0  # other splits would let the server select any rows
+    for cell in request.cells:
+        members = np.zeros(design.rows, bool)
+        members[design.is_informative] = sum(factor * categories[at] for at, factor in cell) == 1
+        yield _keep_compared(design, members) if has_own_intercept else members
+
+
+def _keep_compared(design: Design, members: Block) -> Block:
+    """Return the members that a fit within sites compares with other rows. In a Cox model, those must be at risk."""
+    others = design.is_informative & ~members
+    if design.has_one_outcome or not others.any():
+        return np.zeros_like(members)
+    compared: Block = members & ((design.ranks <= design.ranks[others].max()) | (design.outcome == 0))
+    return compared
+
+
+def _split_columns(design: Design, centres: Block) -> tuple[Block, Block]:
+    """Return the indicators of everyone and of each split, in the rows that affect the fit, and which are categories."""
+    matrix = design.matrix[:, design.is_informative]
+    splits = np.vstack([np.ones(matrix.shape[1]), matrix > centres[: len(matrix), None], matrix > 0])
+    return splits, np.array(_find_combinations(splits, add_intercept(matrix, centres)))
 
 
 def _find_combinations(indicators: Block, columns: Block) -> list[bool]:

@@ -55,26 +55,55 @@ class Design:
         return hashlib.sha256(b"".join(array.tobytes() for array in arrays)).digest()
 
     @cached_property
-    def is_informative(self) -> Block:
-        """Whether each row affects the fit. In a Cox model, one that is censored before the first event does not."""
+    def has_one_outcome(self) -> bool:
+        """Whether an intercept of this site would be infinite, as no row has an event, or every row of a binary outcome."""
+        if self.options.family == "Linear":
+            return False
+        return not self.outcome.any() or (self.options.family == "Logistic" and bool(self.outcome.all()))
+
+    @cached_property
+    def is_at_risk(self) -> Block:
+        """Whether each row is in the likelihood. In a Cox model, one that is censored before the first event is not."""
         if self.options.family != "Cox":
             return np.ones(self.rows, bool)
         at_risk: Block = self.ranks >= self.ranks[self.outcome == 1].min(initial=np.inf)
         return at_risk
 
+    @cached_property
+    def is_informative(self) -> Block:
+        """Whether each row affects the estimates, and so counts towards a threshold."""
+        is_omitted = self.options.site_effects and self.has_one_outcome
+        is_alone = self.options.family == "Cox" and self.is_at_risk.sum() == 1
+        return np.zeros(self.rows, bool) if is_omitted or is_alone else self.is_at_risk
+
+    @cached_property
+    def is_compared_event(self) -> Block:
+        """Whether each row of a Cox model has an event at which another row is at risk."""
+        if self.rows < 2:
+            return np.zeros(self.rows, bool)
+        compared: Block = (self.outcome == 1) & (self.ranks <= np.sort(self.ranks)[-2])
+        return compared
+
+    @cached_property
+    def response(self) -> Block:
+        """What the terms explain: the outcome, in a linear model without its offset."""
+        return self.outcome - self.offset if self.options.family == "Linear" else self.outcome
+
     def stack_columns(self) -> Block:
         """Return the matrix and the columns of `RegressionOptions.further_columns`."""
         return np.vstack([self.matrix, *(getattr(self, role) for role in self.options.further_columns)])
 
+    def select_all_columns(self, min_count: int, centres: Block | None = None) -> SiteRows:
+        """Return every column of the model without weights, for `leverage`. centres: see `select_fitted_rows`."""
+        return self._select(self.stack_columns(), np.ones(self.rows), min_count, centres)
+
     def select_fitted_rows(self, min_count: int, centres: Block | None = None) -> SiteRows:
         """Return the rows as the fit weights them, for `leverage`. centres: of all sites, if they share an intercept."""
-        if self.options.family == "Cox":
-            at_risk = self.is_informative
-            return SiteRows(self.matrix[:, at_risk], self.weights[at_risk], min_count, has_own_intercept=True)
-        columns = np.vstack([self.matrix, self.outcome])
-        if centres is None:
-            return SiteRows(columns, self.weights, min_count, has_own_intercept=True)
-        return SiteRows(add_intercept(columns, centres), self.weights, min_count, has_own_intercept=False)
+        columns = self.matrix if self.options.family == "Cox" else np.vstack([self.matrix, self.response])
+        weights = self.weights * self.exposure
+        if self.options.family in ("Poisson", "Cox"):
+            weights = weights * np.exp(self.offset)
+        return self._select(columns, weights, min_count, centres)
 
     def select_products(self, min_count: int, centres: Block) -> SiteRows:
         """Return the products that the covariance matrix sums, for `leverage`."""
@@ -94,7 +123,7 @@ class Design:
 
     def differentiate(self, centres: Block, coefficients: Block) -> Derivatives:
         """Return the sums at some coefficients, the first of which is this site's intercept, if the model has one."""
-        if not self.is_informative.any():
+        if not self.is_at_risk.any():
             return Derivatives(0.0, np.zeros(self.parameters), np.zeros((self.parameters, self.parameters)))
         if self.options.family == "Cox":
             return self._stratify(centres, coefficients).differentiate()
@@ -104,19 +133,25 @@ class Design:
 
     def multiply_residuals(self, centres: Block, coefficients: Block) -> Block:
         """Return the sums of products of the rows' parts in the score, for robust standard errors."""
-        if not self.is_informative.any():
+        if not self.is_at_risk.any():
             return np.zeros((self.parameters, self.parameters))
         if self.options.family == "Cox":
             return sum_products(self._stratify(centres, coefficients).compute_residuals())
         x = add_intercept(self.matrix, centres)
         return sum_products(x * self._evaluate(x, coefficients).residual)
 
+    def _select(self, columns: Block, weights: Block, min_count: int, centres: Block | None) -> SiteRows:
+        kept = self.is_informative
+        if centres is None or self.options.family == "Cox":
+            return SiteRows(columns[:, kept], weights[kept], min_count, has_own_intercept=True)
+        return SiteRows(add_intercept(columns[:, kept], centres), weights[kept], min_count, has_own_intercept=False)
+
     def _evaluate(self, x: Block, coefficients: Block) -> families.RowTerms:
         terms = families.evaluate(self.options.family, self.outcome, self._predict(x, coefficients))
         return families.RowTerms(*(self.weights * each for each in terms))
 
     def _stratify(self, centres: Block, coefficients: Block) -> Stratum:
-        at_risk = self.is_informative
+        at_risk = self.is_at_risk
         predictor = self._predict(self.matrix - centres[:, None], coefficients)[at_risk]
         is_event = self.outcome[at_risk] == 1
         return Stratum(self.matrix[:, at_risk], predictor, self.ranks[at_risk], is_event, self.weights[at_risk])

@@ -12,6 +12,7 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.regression import LEAST_COUNT, RegressionOptions
 from ....tensors.tree import Block
+from ...small_groups import count_differing, is_small
 from .. import covariance, leverage
 from ..sums import score_correlations
 from .design import Design
@@ -22,8 +23,9 @@ _POOL: Final = "set spec.workflow.options.thresholds to Pooled, with secure aggr
 def check_disclosure(design: Design) -> None:
     """Raise ValueError if the site must not send the sums of these rows."""
     least = leverage.ROWS_PER_PARAMETER * design.parameters
-    if design.rows < least:
-        what = f"this site has fewer than {least} complete rows for {design.parameters} coefficients"
+    if design.rows < least or is_small(design.is_informative.sum(), least):
+        rows = "complete rows" if design.rows < least else "rows at risk"
+        what = f"this site has fewer than {least} {rows} for {design.parameters} coefficients"
         raise _refuse(design.options, what, "use fewer predictors")
     _check_columns(design)
     _check_combinations(design)
@@ -48,7 +50,7 @@ def _check_columns(design: Design) -> None:
     options = design.options
     least = options.strictest_count
     for name, smallest in _count_smallest_groups(design):
-        if 0 < smallest < least:
+        if is_small(smallest, least):
             remedy = "" if name == options.outcome else "merge its rare values, or fit the model without it"
             raise _refuse(options, f"the column {name!r} sets fewer than {least} rows apart", remedy)
 
@@ -58,19 +60,16 @@ def _count_smallest_groups(design: Design) -> Iterator[tuple[str, float]]:
     options = design.options
     if options.family == "Cox":
         yield options.outcome, design.outcome.sum()
+        yield options.outcome, design.is_compared_event.sum()
     for role, name in options.further_columns.items():
-        yield name, _count_unusual(getattr(design, role))
+        yield name, count_differing(getattr(design, role))
     columns = iter(design.matrix)
     for predictor in options.predictors:
         if predictor.categories:
             counts = [next(columns).sum() for _ in predictor.terms]
             yield predictor.name, min(count for count in (*counts, design.rows - sum(counts)) if count)
         else:
-            yield predictor.name, _count_unusual(next(columns))
-
-
-def _count_unusual(values: Block) -> int:
-    return len(values) - int(np.unique(values, return_counts=True)[1].max())
+            yield predictor.name, count_differing(next(columns))
 
 
 def _check_combinations(design: Design) -> None:
@@ -83,9 +82,11 @@ def _check_combinations(design: Design) -> None:
     feasible = min(options.min_category_rows, design.rows // (2 * (1 + len(columns))))
     min_count = max(options.min_count or LEAST_COUNT, feasible)
 
-    checked = [leverage.SiteRows(columns, np.ones(design.rows), min_count, has_own_intercept=True)]
-    if options.weights or not design.is_informative.all():
+    checked = [design.select_all_columns(min_count)]
+    if options.weights or options.exposure or options.offset:
         checked.append(design.select_fitted_rows(min_count))
+    if not design.is_informative.all():  # the survey has the sums of the other rows too
+        checked.append(leverage.SiteRows(columns, np.ones(design.rows), min_count, has_own_intercept=True))
     for rows in checked:
         if isolating := leverage.check_site(rows, names[: len(rows.columns)]):
             remedy = "use fewer terms, merge rare categories, check for mistyped values"

@@ -21,8 +21,8 @@ from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
 from .. import covariance, leverage
 from ..sums import Derivatives, Survey, pack_triangle, sum_products
-from ..tasks import FINDS_MISTAKES, OFFERS_RESIDUALS, TERMS, Request
-from .cells import count_cells
+from ..tasks import CHECKS_CELLS, TERMS, Request
+from .cells import add_up_cells, count_cells, count_contributors
 from .design import Design, add_intercept
 from .disclosure import allows_covariance, check_disclosure, score_events
 from .mistakes import find_mistakes
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
 _CALL: Final = "fit_regression(): "
 _OF_LEVERAGE: Final = ("Products", "Leverage")
+_OF_CELLS: Final = ("Cells", "Contributors")
 
 
 def take_part(client: Client, table: Any, make_terms: MakeTerms | None) -> None:
@@ -57,7 +58,9 @@ class Participant(Member[Request]):
 
     def __init__(self, config: SiteConfig, keyring: Keyring | None, design: Design) -> None:
         options = design.options
-        checks = 2 * len(_OF_LEVERAGE) * leverage.STEPS if options.is_pooled else 0  # of design and covariance
+        checks = 2 * len(_OF_CELLS)  # of both fits
+        if options.is_pooled:
+            checks += 3 * len(_OF_LEVERAGE) * leverage.STEPS  # of the fitted rows, all columns and the covariance
         requests = 5 + checks + options.max_iterations  # with totals, survey, mistakes and two fits' residuals
         super().__init__(config, keyring, Request, design.digest, requests)
         self._design = design
@@ -83,6 +86,8 @@ class Participant(Member[Request]):
             return "a check of the covariance that the job does not need"
         if len(request.moments) not in (0, len(self._design.matrix) + len(options.further_columns)):
             return "a comparison of other columns than those of spec.workflow.options"
+        if not all(0 <= at <= 2 * len(self._design.matrix) for cell in request.cells for at, _ in cell):
+            return "cells of other columns than those of spec.workflow.options"
         is_too_large = max(len(request.coefficients), len(request.own_effects)) > REGRESSION_PARAMETERS.value
         if is_too_large or (len(request.centres), len(request.coefficients)) != self._find_lengths(request):
             return "another model than that of spec.workflow.options"
@@ -92,16 +97,14 @@ class Participant(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            meta: dict[str, object] = {TERMS: list(self._design.script_terms), FINDS_MISTAKES: True}
-            if self._options.adapts_errors:
-                meta[OFFERS_RESIDUALS] = True
+            meta: dict[str, object] = {TERMS: list(self._design.script_terms), CHECKS_CELLS: True}
             return self.report_present(task, parts, self._design.rows, **meta)
         return self.report_sums(task, request.name, digits.encode(self._add_up(request)))
 
     def _find_lengths(self, request: Request) -> tuple[int, int]:
         """Return how many centres and coefficients a request must have."""
         columns = len(self._design.matrix)
-        if request.subject in ("Survey", *_OF_LEVERAGE):
+        if request.subject in ("Survey", *_OF_LEVERAGE, *_OF_CELLS):
             return columns + len(self._options.further_columns), 0
         if request.subject == "Mistakes":
             return 0, 0
@@ -116,6 +119,10 @@ class Participant(Member[Request]):
             return find_mistakes(self._design, request.moments if self.is_masked else ()).ravel()
         if request.subject in _OF_LEVERAGE:
             return self._check_leverage(request)
+        if request.subject == "Cells":
+            return add_up_cells(self._design, request).ravel()
+        if request.subject == "Contributors":
+            return count_contributors(self._design, request).ravel()
         if request.subject or request.iteration:
             return self._evaluate(request)
         return self._design.add_up().flatten()
@@ -141,13 +148,21 @@ class Participant(Member[Request]):
         )
 
     def _check_leverage(self, request: Request) -> Block:
-        select = self._design.select_products if request.of_covariance else self._design.select_fitted_rows
-        rows = select(self._options.strictest_count, np.array(request.centres))
+        rows = self._select_rows(request)
         size = len(rows.columns)
         whitenings = [np.reshape(each, (size, size)) for each in request.whitenings]
         if request.subject == "Products":
             return pack_triangle(rows.multiply(whitenings))
         return np.array([rows.has_high_leverage(whitenings)], np.float64)
+
+    def _select_rows(self, request: Request) -> leverage.SiteRows:
+        min_count = self._options.strictest_count
+        centres = np.array(request.centres)
+        if request.of_covariance:
+            return self._design.select_products(min_count, centres)
+        if request.of_all_columns:
+            return self._design.select_all_columns(min_count, centres)
+        return self._design.select_fitted_rows(min_count, centres)
 
     def _evaluate(self, request: Request) -> Block:
         """Return the sums for all coefficients. The column of this site's effect equals that of the intercept."""
