@@ -14,8 +14,10 @@ if a job with a later census has marked it. Nothing is flushed, because a model 
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import logging
+import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -24,7 +26,8 @@ from pathlib import Path
 from typing import Final
 
 from ..api.base_orders import FILES_FOLDER, Census, Orders
-from ..base.files import atomic_write
+from ..api.limits import BASE_FILES
+from ..base.files import write_at
 from ..base.text.formatting import bytes_text
 from ..errors import ConfigError
 from . import contents
@@ -35,6 +38,8 @@ log = logging.getLogger("fedjob")
 
 _ENTRY_PATTERN: Final = "[0-9a-f]" * 64
 _CENSUS_LAG_SECONDS: Final = 10.0  # a census may lack a job that the operator starts at the same moment
+_MOST_SPARE_INODES: Final = 2 * BASE_FILES.value  # for a model and the state of scripts; a tenth of a smaller volume's
+_NUMBER_BYTES: Final = 20
 
 Download = Callable[[Path, Path], object]
 """Fills a folder and verifies it. The second argument is the file by which it resumes."""
@@ -48,6 +53,15 @@ class Cache:
 
     def provide(self, orders: Orders, census: Census, download: Download) -> None:
         """Make sure that the cache has a model intact. Raises what `download` and `choose_evictions` do."""
+        while True:
+            try:
+                return self._provide(orders, census, download)
+            except OSError as e:
+                # Even a reservation needs blocks and inodes, and others may fill the volume during a download.
+                if e.errno not in (errno.ENOSPC, errno.EDQUOT) or not self._evict_oldest(orders, census):
+                    raise
+
+    def _provide(self, orders: Orders, census: Census, download: Download) -> None:
         entry = self._mark_used(orders.digest, census.time)
         with _lock(entry, fcntl.LOCK_SH):
             if _is_intact(entry):
@@ -59,6 +73,8 @@ class Cache:
             with contextlib.suppress(FileNotFoundError):
                 shutil.rmtree(entry / FILES_FOLDER)
             self._reserve(orders, census)
+            while _lacks_inodes(self.folder) and self._evict_oldest(orders, census):
+                pass
             download(entry / "partial", entry / "table")
             (entry / "partial").rename(entry / FILES_FOLDER)
             (entry / "table").unlink(missing_ok=True)
@@ -82,12 +98,26 @@ class Cache:
 
     def _reserve(self, orders: Orders, census: Census) -> None:
         with _lock(self.folder, fcntl.LOCK_EX):
-            entries = [_read_entry(path, census) for path in self.folder.glob(_ENTRY_PATTERN)]
             disk = shutil.disk_usage(self.folder)
-            for entry in choose_evictions(orders, entries, disk.total, disk.free):
-                log.info("deleting the unused base model %s of %s", entry.digest, bytes_text(entry.size_bytes))
-                shutil.rmtree(self.folder / entry.digest)
+            for entry in choose_evictions(orders, self._list_entries(census), disk.total, disk.free):
+                self._evict(entry)
             _write_number(self.folder / orders.digest / "size", orders.size_bytes)
+
+    def _evict_oldest(self, orders: Orders, census: Census) -> bool:
+        """Delete the least recently used model that no job needs, without writing; return whether there was one."""
+        with _lock(self.folder, fcntl.LOCK_EX):
+            others = [entry for entry in self._list_entries(census) if entry.digest != orders.digest]
+            unused = [entry for entry in others if not entry.is_in_use]
+            if unused:
+                self._evict(min(unused, key=lambda entry: entry.used))
+        return bool(unused)
+
+    def _list_entries(self, census: Census) -> list[Entry]:
+        return [_read_entry(path, census) for path in self.folder.glob(_ENTRY_PATTERN)]
+
+    def _evict(self, entry: Entry) -> None:
+        log.info("deleting the unused base model %s of %s", entry.digest, bytes_text(entry.size_bytes))
+        shutil.rmtree(self.folder / entry.digest)
 
 
 def verify(folder: Path, digest: str) -> Digests:
@@ -112,6 +142,11 @@ def _is_intact(entry: Path) -> bool:
         return False
     log.info("verified the kept base model; nothing to download")
     return True
+
+
+def _lacks_inodes(folder: Path) -> bool:
+    volume = os.statvfs(folder)  # some file systems report no inodes at all
+    return volume.f_favail < min(volume.f_files // 10, _MOST_SPARE_INODES)
 
 
 def _read_entry(path: Path, census: Census) -> Entry:
@@ -142,6 +177,8 @@ def _lock(folder: Path, mode: int) -> Iterator[None]:
 
 
 def _is_locked(folder: Path) -> bool:
+    if not (folder / "lock").exists():  # a full volume could not create it
+        return False
     with (folder / "lock").open("a+b") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -159,4 +196,9 @@ def _read_number(path: Path) -> int:
 
 
 def _write_number(path: Path, number: int) -> None:
-    atomic_write(path, str(number).encode(), durable=False)
+    """Overwrite the number in a file, which needs no free block. The caller holds the cache's lock."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o666)
+    try:
+        write_at(descriptor, str(number).encode().ljust(_NUMBER_BYTES), 0)
+    finally:
+        os.close(descriptor)

@@ -1,6 +1,9 @@
 """What a site's cache of base models keeps and deletes."""
 
+import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -11,14 +14,32 @@ from fedjob.pretrained.cache import Cache
 from fedjob.pretrained.eviction import Entry, NoRoomError, choose_evictions
 from harness.base_folders import SHARDS, read_folder, write_base
 
+ON_A_FULL_VOLUME = """
+import contextlib, itertools, pathlib, runpy, sys
+site = runpy.run_path(sys.argv[1])["_Site"](pathlib.Path("volume"), quota_bytes=1 << 30, sizes=(1000, 300_000, 100_000))
+site.use("a")
+site.use("b")
+with contextlib.suppress(OSError):
+    for number in itertools.count():
+        pathlib.Path(f"volume/{number}").write_bytes(bytes(int(sys.argv[2])))
+site.use("a", running="b")
+print(site.kept)
+site.use("c", running="a")
+print(site.kept)
+"""
+
 
 class _Site:
     """A cache with room for two of the models a, b and c. Each use is a minute after the last."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, quota_bytes=250_000, sizes=(100_000,) * 3):
+        self.quota_bytes = quota_bytes
         self.cache = Cache(folder / "cache")
         self.cache.folder.mkdir()
-        self.bundles = {name: Bundle.of_folder(write_base(folder / name, 100_000, ord(name))) for name in "abc"}
+        self.bundles = {
+            name: Bundle.of_folder(write_base(folder / name, size, ord(name)))
+            for name, size in zip("abc", sizes, strict=True)
+        }
         self.digests = {name: bundle.compute_digests().base for name, bundle in self.bundles.items()}
         self.downloads = ""
         self.time = 1000.0
@@ -31,7 +52,8 @@ class _Site:
             shutil.copytree(self.bundles[name].folder, folder)
 
         self.time += 60
-        orders = Orders(digest=self.digests[name], size_bytes=size or self.bundles[name].size, quota_bytes=250_000)
+        size = size or self.bundles[name].size
+        orders = Orders(digest=self.digests[name], size_bytes=size, quota_bytes=self.quota_bytes)
         self.cache.provide(orders, Census(time=self.time, digests=tuple(map(self.digests.get, running))), download)
         assert read_folder(self.find(name) / "files") == read_folder(self.bundles[name].folder)
 
@@ -92,7 +114,7 @@ def test_a_false_size_does_not_shrink_a_kept_model(site):
     assert site.kept == "ac"
 
 
-@pytest.mark.parametrize("name", [SHARDS[0], "config.json", "added_tokens.json", "modeling.py"])
+@pytest.mark.parametrize("name", [SHARDS[0], "config.json", "added_tokens.json", "modeling.py", "1_Pooling/head.bin"])
 def test_a_changed_model_is_downloaded_again(site, name):
     (site.find("a") / "files" / name).write_text("[]")
     site.use("a")
@@ -117,3 +139,14 @@ def test_the_volume_keeps_room_for_other_files_and_downloads():
         choose_evictions(orders, [idle, arriving], 1000, 399)
     with pytest.raises(ConfigError, match="larger one"):
         choose_evictions(orders, [], 320, 320)
+
+
+@pytest.mark.parametrize(("options", "file_bytes"), [("size=1m", 4096), ("size=1m,nr_inodes=100", 0)])
+def test_a_volume_without_a_free_block_or_inode_serves_and_evicts(tmp_path, options, file_bytes):
+    (tmp_path / "volume").mkdir()
+    mounted = ["unshare", "-rm", "sh", "-c", f'mount -t tmpfs -o {options} tmpfs volume && exec "$@"', "sh"]
+    if not shutil.which("unshare") or subprocess.call([*mounted, "true"], cwd=tmp_path):
+        pytest.skip("needs user namespaces")
+    command = [*mounted, sys.executable, "-c", ON_A_FULL_VOLUME, __file__, str(file_bytes)]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    assert subprocess.check_output(command, cwd=tmp_path, env=environment, text=True).split() == ["ab", "ac"]
