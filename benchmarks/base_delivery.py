@@ -75,7 +75,7 @@ def _create_run(folder: Path, size: int) -> Run:
     values = np.random.default_rng(1).random(size // 4 // _TENSORS, np.float32)
     save_file({f"layer{i}": values + i for i in range(_TENSORS)}, base / "model.safetensors")
     document = {"apiVersion": api.API_VERSION, "kind": api.KIND, "metadata": {"name": ours.NAME}, "spec": _SPEC}
-    return Run(pin_base(jobfile.validate(document), folder), folder / "run", folder, {})
+    return Run(pin_base(jobfile.validate(document), folder, print), folder / "run", folder, {})
 
 
 def _start_server(run: Run) -> None:

@@ -1267,6 +1267,13 @@ spec:
                         format: int64
                         minimum: 1
                         maximum: 2199023255552
+                      format:
+                        description: '2 if the model has subdirectories or files that a site must support. Filled in with the digest. Default:
+                          1.'
+                        type: integer
+                        format: int64
+                        minimum: 1
+                        maximum: 2
                     x-kubernetes-validations:
                     - rule: has(self.name) || has(self.path)
                       message: must set name or path
@@ -3220,19 +3227,19 @@ spec:
             ''Resuming''])) || has(oldSelf.status) && has(oldSelf.status.startTime) && true) || [self.spec.?workflow.?type.orValue(''FedAvg'')]
             == [oldSelf.spec.?workflow.?type.orValue(''FedAvg'')] && [self.spec.?model.?base.?name] == [oldSelf.spec.?model.?base.?name] && [self.spec.?model.?base.?revision]
             == [oldSelf.spec.?model.?base.?revision] && [self.spec.?model.?base.?path] == [oldSelf.spec.?model.?base.?path] && [self.spec.?model.?base.?digest]
-            == [oldSelf.spec.?model.?base.?digest] && [self.spec.?model.?base.?size] == [oldSelf.spec.?model.?base.?size] && [self.spec.?model.?initial.?path]
-            == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob] == [oldSelf.spec.?model.?initial.?fromJob] && [self.spec.?model.?initial.?digest]
-            == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object] == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue(''Full'')]
-            == [oldSelf.spec.?model.?exchange.?params.orValue(''Full'')] && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])]
-            && [self.spec.?model.?exchange.?buffers] == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue(''Keep'')]
-            == [oldSelf.spec.?model.?exchange.?dtype.orValue(''Keep'')] && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])]
-            && [self.spec.?model.?exchange.?losslessDeltas] == [oldSelf.spec.?model.?exchange.?losslessDeltas] && [self.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')]
-            == [oldSelf.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')] && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric]
-            && [self.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] ==
-            [oldSelf.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(''Maximize''))] &&
-            [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)]
-            && [self.spec.?model.?rounding] == [oldSelf.spec.?model.?rounding] && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName]
-            && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]'
+            == [oldSelf.spec.?model.?base.?digest] && [self.spec.?model.?base.?size] == [oldSelf.spec.?model.?base.?size] && [self.spec.?model.?base.?format]
+            == [oldSelf.spec.?model.?base.?format] && [self.spec.?model.?initial.?path] == [oldSelf.spec.?model.?initial.?path] && [self.spec.?model.?initial.?fromJob]
+            == [oldSelf.spec.?model.?initial.?fromJob] && [self.spec.?model.?initial.?digest] == [oldSelf.spec.?model.?initial.?digest] && [self.spec.?model.?initial.?object]
+            == [oldSelf.spec.?model.?initial.?object] && [self.spec.?model.?exchange.?params.orValue(''Full'')] == [oldSelf.spec.?model.?exchange.?params.orValue(''Full'')]
+            && [self.spec.?model.?exchange.?include.orValue([])] == [oldSelf.spec.?model.?exchange.?include.orValue([])] && [self.spec.?model.?exchange.?buffers]
+            == [oldSelf.spec.?model.?exchange.?buffers] && [self.spec.?model.?exchange.?dtype.orValue(''Keep'')] == [oldSelf.spec.?model.?exchange.?dtype.orValue(''Keep'')]
+            && [self.spec.?model.?exchange.?filters.orValue([])] == [oldSelf.spec.?model.?exchange.?filters.orValue([])] && [self.spec.?model.?exchange.?losslessDeltas]
+            == [oldSelf.spec.?model.?exchange.?losslessDeltas] && [self.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')] == [oldSelf.spec.?model.?exchange.?maxBytes.orValue(''256Gi'')]
+            && [self.spec.?model.?best.?metric] == [oldSelf.spec.?model.?best.?metric] && [self.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(''Maximize''))] == [oldSelf.spec.?model.?best.?goal.or(oldSelf.?status.?defaultsVersion.hasValue()
+            ? optional.none() : optional.of(''Maximize''))] && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)]
+            == [oldSelf.spec.?model.?masterWeights.orValue(true)] && [self.spec.?model.?rounding] == [oldSelf.spec.?model.?rounding] && [self.spec.?server.?storage.?storageClassName]
+            == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]'
           message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
             create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

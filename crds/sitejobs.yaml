@@ -1103,6 +1103,12 @@ spec:
                     format: int64
                     minimum: 1
                     maximum: 2199023255552
+                  format:
+                    description: 'Format of the model''s files. Default: 1.'
+                    type: integer
+                    format: int64
+                    minimum: 1
+                    maximum: 2
               deliverModel:
                 description: 'Whether the job lets sites have its final model (spec.model.deliver). Default: true.'
                 type: boolean

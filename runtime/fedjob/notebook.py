@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from .base.screen import console
+from .base.terminal import say_error
 from .base.text.sanitize import one_line
 from .errors import JobFailed
 from .jobfile import Override, defaults, loads, validate
@@ -131,7 +132,7 @@ def run(
     else:
         parsed = loads(text_of(job), os.fspath(job), overrides, sites, defaults_version=version)
         source = Path(job).resolve().parent
-    parsed = pin_base(parsed, source)
+    parsed = pin_base(parsed, source, say_error)
     admitting = for_run(policies, parsed)
     with usable(f"runs {runs}"):
         shown = execution.choose_directory(Path(runs).expanduser(), parsed.metadata.name, resume=resume)

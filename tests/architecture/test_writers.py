@@ -11,7 +11,7 @@ from harness.sources import nodes, offenders
 WRITERS = {
     "runtime/fedjob/pretrained/bundle.py": "a base model, which is verified before each use",
     "runtime/fedjob/pretrained/fetch.py": "chunks of a base model: each has a digest, and what is damaged is asked again",
-    "runtime/fedjob/pretrained/huggingface.py": "a cached list, which is asked for again if it is damaged",
+    "runtime/fedjob/pretrained/source.py": "a temporary copy for the scripts of a local run",
     "runtime/fedjob/pretrained/cache.py": "verified before each use, and downloaded again if damaged",
     "runtime/fedjob/base/files.py": "forced to disk before it takes its name",
     "runtime/fedjob/server/final_model.py": "the published model, which `model_files.place` forces to disk",

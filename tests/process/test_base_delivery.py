@@ -35,6 +35,7 @@ fetch.download(read_site(sys.argv[1]), sys.argv[2], int(sys.argv[3]), Path("file
 """
 READS_BASE = """
 import fedjob, json, numpy, pathlib
+assert not pathlib.Path(os.environ["FEDJOB_BASE_MODEL"], "head.pt").exists()
 step = json.loads(pathlib.Path(os.environ["FEDJOB_BASE_MODEL"], "config.json").read_text())["step"]
 fedjob.init({"w": numpy.zeros(1)})
 while fedjob.is_running():
@@ -44,7 +45,10 @@ while fedjob.is_running():
 
 @pytest.fixture
 def base(tmp_path):
-    return resolve(Base(path=str(write_base(tmp_path / "base", 40 * MIB))), tmp_path)
+    folder = write_base(tmp_path / "base", 40 * MIB)
+    (folder / "2_Router/query_0_Dense").mkdir(parents=True)
+    (folder / "2_Router/query_0_Dense/config.json").write_text("{}")
+    return resolve(Base(path=str(folder)), tmp_path)
 
 
 @pytest.fixture
@@ -93,7 +97,7 @@ def test_a_site_takes_only_the_pinned_files_from_its_server(serve, base, fetch, 
     with pytest.raises(NotAdmitted):
         fetch(hosted.settings("a").model_copy(update={"tls": hosted.run.keys / "server"}))
 
-    for name in ("planted.py", "planted.bin", "../planted.json", f"{tmp_path}/planted.json"):
+    for name in ("planted.py", "planted.bin", "../planted.json", "a/../../planted.json", f"{tmp_path}/planted.json"):
         specs = [TensorSpec(each, "U8", (2,), 0, 0) for each in sorted([name, "config.json", "model.safetensors"])]
         overwrite(tmp_path / "bundle", 0, Layout(place_specs(specs)).header)
         with pytest.raises(ConfigError, match=name[:100]):
@@ -140,7 +144,9 @@ def test_the_first_round_waits_for_a_site_that_downloads(serve, base, until):
 def test_a_local_run_pins_its_base_and_resumes_only_with_the_same(new_job):
     job = new_job(READS_BASE, "a", model={"base": {"path": "base"}}, workflow={"rounds": 1})
     (write_base(job / "base") / "config.json").write_text(json.dumps({"step": 3}))
+    (job / "base/head.pt").touch()
     job.run()
+    assert job.output.count("'head.pt'") == 1
     run = job.run("--resume", "--set=workflow.rounds=2")
     assert load(run.model)["w"] == 6
     assert jobfile.load(run.folder / "job.yaml").spec.model.base == resolve(Base(path="base"), job.folder).spec

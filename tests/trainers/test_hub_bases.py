@@ -17,20 +17,20 @@ from fedjob.errors import ConfigError
 from fedjob.pretrained.source import resolve
 try:
     found = resolve(Base(name=sys.argv[1]), pathlib.Path())
-    print(json.dumps({"folder": str(found.folder), "names": found.bundle.names, **found.spec.model_dump()}))
+    print(json.dumps({"folder": str(found.folder), "names": found.bundle.names, "warnings": found.warnings, **found.spec.model_dump()}))
 except ConfigError as e:
     print(json.dumps({"error": str(e)}))
 """
 
 
-def test_a_model_is_pinned_to_its_commit_and_only_a_whole_one_is_used_offline(tmp_path):
+def test_a_model_is_pinned_to_its_commit_and_an_incomplete_one_is_reported_offline(tmp_path):
     def resolve(**variables):
         environment = {**os.environ, "HF_HOME": str(tmp_path), "HF_HUB_OFFLINE": "0", **variables}
         return json.loads(subprocess.check_output([sys.executable, "-c", RESOLVE, NAME], env=environment))
 
     for name in ("config.json", "model.safetensors"):  # as `from_pretrained` leaves the cache
         huggingface_hub.hf_hub_download(NAME, name, cache_dir=tmp_path / "hub")
-    assert "cannot download" in resolve(HF_HUB_OFFLINE="1")["error"]
+    assert "whether the cached model is complete" in resolve(HF_HUB_OFFLINE="1")["warnings"][0]
 
     found = resolve()
     assert found["revision"] == huggingface_hub.model_info(NAME).sha

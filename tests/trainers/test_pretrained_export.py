@@ -130,7 +130,7 @@ def test_an_adapter_with_added_tokens_loads_and_merges(train, tmp_path):
     export(run, "./merged", "--merge")
     shutil.move("base", Path("org/tiny"))  # where its name resolves without a network
     assert "pass its folder with --base" in export(run, "./other", code=2)
-    assert "the job's base model had" in export(run, "./other", "--base", "merged", code=2)
+    assert "original files as --base" in export(run, "./other", "--base", "merged", code=2)
     export(run, "./merged", "--merge", "--base", "org/tiny")  # fails unless all bytes are the same
 
     for folder in ("adapter", str(run.folder)):

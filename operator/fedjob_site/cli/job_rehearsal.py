@@ -25,7 +25,6 @@ from fedjob.local.execution import choose_directory
 from fedjob.local.policies import PolicyFile
 from fedjob.local.run import Run
 from fedjob.pretrained import cache
-from fedjob.pretrained.bundle import Bundle
 from fedjob.pretrained.source import LocalBase
 from fedjob.trust.approvals.stored import StoredJob
 from fedjob.trust.policy import bases
@@ -91,10 +90,10 @@ def _borrow_base(spec: SiteJobSpec, config: Config, overrides: Sequence[Override
 
 def _verify_base(base: AssignedBase, folder: Path) -> LocalBase:
     try:
-        digests = cache.verify(folder, base.digest)
+        bundle, digests = cache.verify(folder, base.digest)
     except ConfigError as e:
         raise ConfigError(f"the base model in {folder}: {e}") from e
-    return LocalBase(Base(path=str(folder), **base.model_dump()), Bundle.of_folder(folder), digests)
+    return LocalBase(Base(path=str(folder), **base.model_dump()), bundle, digests)
 
 
 async def _find_allowed_job(site: MachineSite, name: str, config: Config) -> StoredJob:

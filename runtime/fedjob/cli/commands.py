@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import json
 import signal
 from collections.abc import Mapping, Sequence
@@ -261,7 +262,8 @@ def run(
             if rehearsals
             else plan_series(text_of(file), str(file), given, options, sites, resume=resume)
         )
-        series = series.map_jobs(lambda each: pin_base(each, file.resolve().parent))
+        tell_once = functools.cache(say_error)
+        series = series.map_jobs(lambda each: pin_base(each, file.resolve().parent, tell_once))
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))
     for line in series.describe() if options else ():
@@ -376,7 +378,8 @@ def validate(job: OptionalJobFile = None) -> None:
         if base := parsed.spec.model.base:
             from ..pretrained.source import check_files
 
-            check_files(base, job.parent)
+            for warning in check_files(base, job.parent):
+                say_error(f"warning: {warning}")
         for warning in check_workflow(parsed.spec, job.parent):
             say_error(f"warning: {warning}")
     except FedJobError as e:

@@ -161,10 +161,10 @@ def _submitted(path: Path, overrides: Sequence[Override], files: Sequence[str], 
         if files or include:
             raise
         say_error(f"{e}\njudging the file as it is, without code from its folder")
-        return pin_base(load(path, overrides), path.resolve().parent)
+        return pin_base(load(path, overrides), path.resolve().parent, say_error)
     trainer = source.job.spec.trainer.model_copy(update={"files": {**source.job.spec.trainer.files, **source.code}})
     job = source.job.model_copy(update={"spec": source.job.spec.model_copy(update={"trainer": trainer})})
-    return pin_base(job, path.resolve().parent)
+    return pin_base(job, path.resolve().parent, say_error)
 
 
 def _chosen(site: str | None, sites: Sequence[str]) -> Sequence[str]:

@@ -18,6 +18,7 @@ from ..base.files import atomic_write, make_folder, sync_folder
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, defaults, delta, synthetic_data, to_yaml
 from ..jobfile.load import check_defaults, load_stored
+from ..pretrained.pinning import keep_base
 from ..results import run_folder
 from ..results.run_folder import JOB_FILE, take_lock
 from ..server.state import attempts, formats
@@ -114,7 +115,9 @@ def _prepare_resume(run: Run, mode: Mode) -> None:
     mode.resume(run, was_in_place=saved["in_place"])
     run.job = _with_own_quorum(run, defaults.fill(run.job, run.defaults_version))
     with contextlib.suppress(JobFileError):  # `_check_changes` reports it
-        run.job = delta.keep_earlier(run.job, load_stored(run.folder / JOB_FILE))
+        stored = load_stored(run.folder / JOB_FILE)
+        run.job = delta.keep_earlier(run.job, stored)
+        run.job = keep_base(run.job, stored, run.source)
     _check_defaults(run)
     policies.check_kept(saved["policies"], run.policies, run.job)
     if run.defaults_version != defaults.CURRENT:  # the job was admitted with today's defaults

@@ -78,7 +78,7 @@ class Run:
 
     @cached_property
     def base(self) -> LocalBase | None:
-        """The files of the job's base model, which all sites read in place. Raises ConfigError."""
+        """The files of the job's base model. Raises ConfigError."""
         if self.job.spec.model.base is None:
             return None
         from ..pretrained.source import resolve  # loads numpy

@@ -37,6 +37,7 @@ from .paths import SITES, group_by_data, locate_data, locate_outputs, usable, wa
 from .run import Run
 
 _TASK_CODE = "task.code"  # beside the keys: the copy that no script has run in
+_BASE_MODEL = "base.model"  # beside the keys: the files that a real site gets
 # Kills descendants in sessions of their own, which would outlive the script.
 _HOLDING = subreaper.COMMAND if sys.platform == "linux" else ()
 _OUTSIDE = re.compile(r"can't open file|FileNotFoundError.*\.\./")  # Python misses the script, or a file further up
@@ -106,6 +107,8 @@ class Scripts(Mode):
         spec = run.job.spec
         readers = group_by_data(run)
         devices = gpus.assign(spec, gpus.find_visible(configuration.inherited()))
+        if run.base is not None:
+            run.base.fill(run.keys / _BASE_MODEL)
         processes = []
         for site in spec.sites:
             shares = _describe_shares(run, site, readers, devices)
@@ -316,7 +319,7 @@ def _collect_own_variables(run: Run, assignment: SiteJobSpec, config_file: Path)
     if assignment.trainer.processes_per_node > 1:
         variables[TERMINATION_VARIABLE] = str(run.keys / f"{assignment.site}.error")
     if run.base is not None:
-        variables[configuration.BASE_VARIABLE] = str(run.base.folder)
+        variables[configuration.BASE_VARIABLE] = str(run.keys / _BASE_MODEL)
     return variables
 
 

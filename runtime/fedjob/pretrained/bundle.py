@@ -8,22 +8,33 @@ BLAKE3 hash of the bundle's size and of the BLAKE3 hashes of its chunks, which m
 
 from __future__ import annotations
 
+import contextlib
+import itertools
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import operator
+import os
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 from blake3 import blake3
 
-from ..api.limits import BASE_TEXT_BYTES
+from ..api.limits import BASE_FILES, BASE_NAME, BASE_TEXT_BYTES
 from ..errors import CodecError, ConfigError
 from ..tensors.safetensors import Layout, TensorSpec, header_length, parse, place_specs
 from ..transport.objects import chunks
 from ..transport.objects.chunks import CHUNK_BYTES
-from . import contents
+from . import contents, pickles
 
 _MALFORMED = (CodecError, ValueError, LookupError, TypeError, AttributeError, RecursionError)
+
+
+class OtherDigestError(ConfigError):
+    """A folder has another base model than the pinned one."""
+
+    def __init__(self, found: str, expected: str) -> None:
+        super().__init__(f"has digest {found}, expected {expected}")
 
 
 class Digests(NamedTuple):
@@ -43,9 +54,13 @@ class Bundle:
     @classmethod
     def of_folder(cls, folder: Path) -> Bundle:
         """Return the base model in a folder, without the folder's other files."""
-        sizes = {name: (folder / name).stat().st_size for name in contents.select(list_files(folder))}
-        bundle = cls(folder, _lay_out(sizes))
-        bundle.check_weights()
+        return cls.of_files(folder, contents.select(list_files(folder)))
+
+    @classmethod
+    def of_files(cls, folder: Path, names: Iterable[str]) -> Bundle:
+        """Return the base model that consists of these files of a folder."""
+        bundle = cls(folder, _lay_out({name: (folder / name).stat().st_size for name in names}))
+        bundle.check_files()
         return bundle
 
     @classmethod
@@ -99,14 +114,14 @@ class Bundle:
             tell(offset + len(data), self.size)
         return Digests(chunks.object_digest(self.size, hashes), chunks.object_digest(self.size, table))
 
-    def check_weights(self) -> None:
-        """Check that the weights are whole safetensors files, and that no index sends a loader to another file."""
+    def check_files(self) -> None:
+        """Check that the weights are whole, that no file is a pickle, and that no index sends a loader elsewhere."""
         for name in self.names:
             if not (self.folder / name).is_file():
                 raise ConfigError(f"{name} is not a regular file")
-            if name.endswith(contents.WEIGHTS_SUFFIX) and not _is_whole(self.folder / name):
-                raise ConfigError(f"{name} is incomplete or damaged; download it again, or run `git lfs pull`")
-            if name.endswith(contents.INDEX_SUFFIX):
+            with (self.folder / name).open("rb") as file:
+                _check_content(name, file)
+            if contents.SAFETENSORS_INDEX.fullmatch(name) or contents.OTHER_INDEX.fullmatch(name):
                 self._check_shards(name)
 
     def _check_shards(self, index: str) -> None:
@@ -117,8 +132,34 @@ class Bundle:
         except _MALFORMED as e:
             raise ConfigError(f"{index} has no valid weight_map; download it again") from e
         for name in names:
-            if name not in self.layout.by_name or not name.endswith(contents.WEIGHTS_SUFFIX):
+            shard = name.removeprefix(folder)
+            is_delivered = name in self.layout.by_name
+            is_weights = is_delivered and name.endswith(contents.WEIGHTS_SUFFIX)
+            # A bundle of format 1 may have the index of pickles that were left out.
+            is_left_out = contents.OTHER_INDEX.fullmatch(index) and not is_delivered and "/" not in shard
+            if not (is_weights or is_left_out):
                 raise ConfigError(f"{index} lists {name[:128]!a}, which is none of its safetensors files")
+
+
+def find_pinned(
+    folder: Path, names: Collection[str], digest: str, compute: Callable[[Bundle], Digests] = Bundle.compute_digests
+) -> tuple[Bundle, Digests]:
+    """Return the base model with a digest among the files of a folder. Raises ConfigError and OSError."""
+    selections = [contents.select(names)]
+    if (format_1 := contents.select_format_1(names)) not in selections:
+        selections.append(format_1)
+    errors: list[Exception] = []
+    for selection in selections:
+        try:
+            bundle = Bundle.of_files(folder, selection)
+            digests = compute(bundle)
+        except (ConfigError, OSError) as e:
+            errors.append(e)
+            continue
+        if digests.base == digest:
+            return bundle, digests
+        errors.append(OtherDigestError(digests.base, digest))
+    raise errors[0]
 
 
 def hash_chunk(data: bytes | bytearray | memoryview) -> bytes:
@@ -126,13 +167,35 @@ def hash_chunk(data: bytes | bytearray | memoryview) -> bytes:
     return blake3(data).digest()
 
 
-def list_files(folder: Path) -> Iterator[str]:
-    """Yield the paths of the files that a loader may read in a folder. Raises OSError."""
-    for path in folder.iterdir():
-        if not path.is_dir():
-            yield path.name
-        elif contents.SUBFOLDER.fullmatch(path.name):
-            yield from (f"{path.name}/{inner.name}" for inner in path.iterdir() if not inner.is_dir())
+def list_files(folder: Path) -> list[str]:
+    """Return the paths of the files in a folder, apart from hidden ones and ignored directories. Raises OSError.
+
+    A subdirectory that is unreadable, is beyond the limits or links to a parent is listed as a file, and so left out.
+    """
+    return list(_walk(folder.iterdir(), "", [folder.resolve()]))
+
+
+def _walk(paths: Iterable[Path], prefix: str, parents: list[Path]) -> Iterator[str]:
+    for path in paths:
+        name = prefix + path.name
+        is_directory = os.path.isdir(path)  # noqa: PTH112 - False without permission, too
+        if path.name.startswith(".") or (is_directory and contents.IGNORED_DIRECTORY.fullmatch(path.name)):
+            continue
+        inner = _read_directory(path, parents) if is_directory and len(name) < BASE_NAME.value else None
+        if inner is None:
+            yield name
+        else:
+            yield from _walk(inner, f"{name}/", [*parents, path.resolve()])
+
+
+def _read_directory(path: Path, parents: Iterable[Path]) -> list[Path] | None:
+    if any(parent.is_relative_to(path.resolve()) for parent in parents):
+        return None
+    with contextlib.suppress(PermissionError), os.scandir(path) as scan:
+        entries = [Path(entry) for entry in itertools.islice(scan, BASE_FILES.value + 1)]
+        if len(entries) <= BASE_FILES.value:
+            return entries
+    return None
 
 
 def _lay_out(sizes: Mapping[str, int]) -> Layout:
@@ -140,14 +203,41 @@ def _lay_out(sizes: Mapping[str, int]) -> Layout:
     return Layout(place_specs([TensorSpec(name, "U8", (size,), 0, 0) for name, size in sorted(sizes.items())]))
 
 
-def _is_whole(path: Path) -> bool:
-    """Return whether a file has the size that its header states. Unlike `parse`, this accepts every dtype."""
+def _check_content(name: str, file: BinaryIO) -> None:
+    is_weights = name.endswith(contents.WEIGHTS_SUFFIX)
+    byte_tensors = _find_byte_tensors(file) if is_weights else []
+    # Valid safetensors are no archive, although the length of their header may look like the start of one.
+    is_archive = (not is_weights or byte_tensors is None) and pickles.is_archive(file)
+    if is_archive or pickles.is_pickle(file):
+        raise ConfigError(
+            f"{name} is a pickle or an archive, which could run code that the sites have not reviewed; remove the "
+            "file, and save weights as safetensors"
+        )
+    if byte_tensors is None:
+        raise ConfigError(f"{name} is incomplete or damaged; download it again, or run `git lfs pull`")
+    for tensor, start, stop in byte_tensors:
+        if pickles.is_embedded(file, start, stop):
+            raise ConfigError(f"{name} has a pickle in the tensor {tensor[:128]!a}; save the model without it")
+
+
+def _find_byte_tensors(file: BinaryIO) -> list[tuple[str, int, int]] | None:
+    """Return the name, start and stop of each tensor of bytes; None unless the file has the size that it states.
+
+    Unlike `parse`, this accepts every dtype.
+    """
     try:
-        with path.open("rb") as file:
-            length = header_length(file.read(8), BASE_TEXT_BYTES.value)
-            entries = json.loads(file.read(length - 8))
+        length = header_length(file.read(8), BASE_TEXT_BYTES.value)
+        entries = json.loads(file.read(length - 8))
         entries.pop("__metadata__", None)
-        end = max((entry["data_offsets"][1] for entry in entries.values()), default=0)
-        return bool(length + end == path.stat().st_size)
+        found = []
+        end = 0
+        for name, entry in entries.items():
+            start, stop = map(operator.index, entry["data_offsets"])
+            if not 0 <= start <= stop:
+                return None
+            end = max(end, stop)
+            if entry["dtype"] in ("U8", "I8"):
+                found.append((name, length + start, length + stop))
     except _MALFORMED:
-        return False
+        return None
+    return found if length + end == file.seek(0, os.SEEK_END) else None

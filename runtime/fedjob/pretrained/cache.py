@@ -30,8 +30,7 @@ from ..api.limits import BASE_FILES
 from ..base.files import write_at
 from ..base.text.formatting import bytes_text
 from ..errors import ConfigError
-from . import contents
-from .bundle import Bundle, Digests, list_files
+from .bundle import Bundle, Digests, OtherDigestError, find_pinned, list_files
 from .eviction import Entry, choose_evictions
 
 log = logging.getLogger("fedjob")
@@ -120,24 +119,30 @@ class Cache:
         shutil.rmtree(self.folder / entry.digest)
 
 
-def verify(folder: Path, digest: str) -> Digests:
-    """Raise ConfigError unless a script that mounts a folder finds this model there. Raises OSError too."""
-    for name in contents.select(list_files(folder)):
-        if (folder / name).resolve() != folder.resolve() / name:
+def verify(folder: Path, digest: str) -> tuple[Bundle, Digests]:
+    """Return a model that a script finds in a folder that it mounts, among other files. Raises ConfigError and OSError."""
+    bundle, digests = find_pinned(folder, list_files(folder), digest)
+    _reject_links(bundle)
+    return bundle, digests
+
+
+def _reject_links(bundle: Bundle) -> None:
+    for name in bundle.names:
+        if (bundle.folder / name).resolve() != bundle.folder.resolve() / name:
             raise ConfigError(f"{name} is a link, which may lead nowhere in a container; copy the model with `cp -rL`")
-    found = Bundle.of_folder(folder).compute_digests()
-    if found.base != digest:
-        raise ConfigError(f"has digest {found.base}, expected {digest}")
-    return found
 
 
 def _is_intact(entry: Path) -> bool:
-    if not (entry / FILES_FOLDER).exists():
+    """Return whether an entry has the files of its model, and no others."""
+    files = entry / FILES_FOLDER
+    if not files.exists():
         return False
     try:
-        contents.refuse_runnable(list_files(entry / FILES_FOLDER))
-        verify(entry / FILES_FOLDER, entry.name)
-    except ConfigError as e:
+        bundle = Bundle.of_files(files, list_files(files))
+        _reject_links(bundle)
+        if (found := bundle.compute_digests().base) != entry.name:
+            raise OtherDigestError(found, entry.name)
+    except (ConfigError, FileNotFoundError) as e:
         log.warning("the kept base model is damaged: %s", e)
         return False
     log.info("verified the kept base model; nothing to download")

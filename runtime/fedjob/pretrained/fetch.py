@@ -94,7 +94,7 @@ class _Download:
         found = chunks.object_digest(self._table.size, self._hashes)
         if found != self._digest:
             raise ConfigError(f"has digest {found}, expected {self._digest}")
-        self._bundle.check_weights()
+        self._bundle.check_files()
 
     def close(self) -> None:
         """Close the table."""
@@ -151,6 +151,6 @@ def _create_files(bundle: Bundle) -> None:
         elif not path.is_dir() and path not in sizes:
             path.unlink()
     for path, size in sizes.items():
-        path.parent.mkdir(exist_ok=True)
+        path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("ab") as file:
             file.truncate(size)

@@ -2,16 +2,38 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from ..api import FederatedJob
+from ..errors import ConfigError
 
 
-def pin_base(job: FederatedJob, job_folder: Path) -> FederatedJob:
-    """Return a job whose base model has its digest and size. One that states both needs no files. Raises ConfigError."""
+def pin_base(job: FederatedJob, job_folder: Path, tell: Callable[[str], None]) -> FederatedJob:
+    """Return a job whose base model has its digest and size. One that states both needs no files.
+
+    tell: takes a warning about files that are left out. Raises ConfigError.
+    """
     base = job.spec.model.base
     if base is None or base.is_pinned:
         return job
     from .source import resolve
 
-    return job.with_base(resolve(base, job_folder).spec)
+    found = resolve(base, job_folder)
+    for warning in found.warnings:
+        tell(f"warning: {warning}")
+    return job.with_base(found.spec)
+
+
+def keep_base(job: FederatedJob, stored: FederatedJob, job_folder: Path) -> FederatedJob:
+    """Return a resumed job with the digest that it began with, if its base model still has those files."""
+    base = job.spec.model.base
+    earlier = stored.spec.model.base
+    if base is None or earlier is None or base.digest == earlier.digest:
+        return job
+    from .source import resolve
+
+    try:
+        return job.with_base(resolve(base.model_copy(update={"digest": earlier.digest}), job_folder).spec)
+    except ConfigError:  # the comparison with the stored job reports it
+        return job

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -10,65 +11,108 @@ from pathlib import Path
 
 from ..api.v1alpha1.base_model import Base
 from ..base import progress
+from ..base.text.formatting import names_text
 from ..errors import ConfigError
 from . import contents, huggingface
-from .bundle import Bundle, Digests, list_files
+from .bundle import Bundle, Digests, OtherDigestError, find_pinned, list_files
 
 _QUICK_BYTES = 1 << 30  # hashed in about a second, so without a progress bar
+_RESTORE = "restore the files, or remove spec.model.base.digest for a new job"
+_UNLISTED = "cannot ask the Hugging Face Hub whether the cached model is complete; scripts get"
 
 
 @dataclass(frozen=True)
 class LocalBase:
-    """A base model on this machine. spec: with its digest, its size, and the commit of a download."""
+    """A base model on this machine. spec: with its digest, its size, and the commit of a download.
+
+    warnings: what the author should know about files that scripts do not get.
+    """
 
     spec: Base
     bundle: Bundle
     digests: Digests
+    warnings: tuple[str, ...] = ()
 
     @property
     def folder(self) -> Path:
         """The folder, whose files may be links. It may have others than `bundle.names`."""
         return self.bundle.folder
 
+    def fill(self, target: Path) -> None:
+        """Give a new directory exactly the files that a site gets. Weights are links. Raises OSError."""
+        for name in self.bundle.names:
+            (target / name).parent.mkdir(parents=True, exist_ok=True)
+            if name.endswith(contents.WEIGHTS_SUFFIX):
+                (target / name).symlink_to((self.folder / name).resolve())
+            else:
+                shutil.copyfile(self.folder / name, target / name)
 
-def resolve(base: Base, job_folder: Path) -> LocalBase:
-    """Find or download a base model, and check it. Raises ConfigError."""
+
+def resolve(base: Base, job_folder: Path, remedy: str = _RESTORE) -> LocalBase:
+    """Find or download a base model, and check it. remedy: for files with another digest. Raises ConfigError."""
     with _naming_field(base):
-        return _resolve(base, job_folder)
+        try:
+            return _resolve(base, job_folder)
+        except OtherDigestError as e:
+            raise ConfigError(f"{e}; {remedy}") from e
 
 
-def check_files(base: Base, job_folder: Path) -> None:
-    """Check the folder of a base model, without hashing or downloading anything. Raises ConfigError."""
-    if base.path is not None and not base.is_pinned:
-        with _naming_field(base):
-            Bundle.of_folder(_check_folder(job_folder / base.path))
+def check_files(base: Base, job_folder: Path) -> tuple[str, ...]:
+    """Check the folder of a base model, without hashing or downloading anything; return warnings. Raises ConfigError."""
+    if base.path is None or base.is_pinned:
+        return ()
+    with _naming_field(base):
+        folder = _check_folder(job_folder / base.path)
+        names = list_files(folder)
+        return _list_warnings(base, names, _choose_files(folder, names))
 
 
 @contextmanager
 def _naming_field(base: Base) -> Iterator[None]:
-    field = f"spec.model.base.path: {base.path}" if base.path else f"spec.model.base.name: {base.name}"
     try:
         yield
     except ConfigError as e:
-        raise ConfigError(f"{field}: {e}") from e
+        raise ConfigError(f"{_name_field(base)}: {e}") from e
     except OSError as e:
-        raise ConfigError(f"{field}: {e.filename}: {e.strerror}") from e
+        raise ConfigError(f"{_name_field(base)}: {e.filename}: {e.strerror}") from e
+
+
+def _name_field(base: Base) -> str:
+    return f"spec.model.base.path: {base.path}" if base.path else f"spec.model.base.name: {base.name}"
 
 
 def _resolve(base: Base, job_folder: Path) -> LocalBase:
     if base.path is None:
         assert base.name is not None
-        folder = huggingface.download(base.name, base.revision)
+        folder = huggingface.download(base.name, base.revision, has_digest=base.digest is not None)
         base = base.model_copy(update={"revision": folder.name})
+        listed = huggingface.list_commit(str(base.name), folder.name)
     else:
         folder = _check_folder(job_folder / base.path)
-    bundle = Bundle.of_folder(folder)
-    stats = [(folder / name).stat() for name in bundle.names]
-    digests = _hash_once(bundle, tuple((stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns) for stat in stats))
-    if base.digest not in (None, digests.base):
-        fix = "restore the files, or remove spec.model.base.digest for a new job"
-        raise ConfigError(f"has digest {digests.base}, expected {base.digest}; {fix}")
-    return LocalBase(base.model_copy(update={"digest": digests.base, "size": bundle.size}), bundle, digests)
+        listed = list_files(folder)
+    names = list_files(folder) if listed is None else listed
+
+    if base.digest is None:
+        bundle = _choose_files(folder, names)
+        digests = _compute_digests(bundle)
+    else:
+        bundle, digests = find_pinned(folder, names, base.digest, _compute_digests)
+    warnings = _list_warnings(base, names, bundle)
+    if listed is None and base.digest is None:
+        warnings += (f"{_name_field(base)}: {_UNLISTED}: {names_text(bundle.names, contents.MOST_NAMED)}",)
+    version = None if contents.fits_format_1(bundle.names) else 2
+    spec = base.model_copy(update={"digest": digests.base, "size": bundle.size, "format": version})
+    return LocalBase(spec, bundle, digests, warnings)
+
+
+def _choose_files(folder: Path, names: list[str]) -> Bundle:
+    contents.check_weight_formats(names)
+    return Bundle.of_files(folder, contents.select(names))
+
+
+def _list_warnings(base: Base, names: list[str], bundle: Bundle) -> tuple[str, ...]:
+    omissions = contents.describe_omissions(names, set(bundle.names))
+    return (f"{_name_field(base)}: {omissions}",) if omissions else ()
 
 
 def _check_folder(path: Path) -> Path:
@@ -76,8 +120,12 @@ def _check_folder(path: Path) -> Path:
         raise ConfigError("is a file; name the folder that has the weights, config.json and the tokenizer")
     if not path.is_dir():
         raise ConfigError("no such folder; for a model on the Hugging Face Hub, set name instead of path")
-    contents.refuse_runnable(list_files(path))
     return path.resolve()
+
+
+def _compute_digests(bundle: Bundle) -> Digests:
+    stats = [(bundle.folder / name).stat() for name in bundle.names]
+    return _hash_once(bundle, tuple((stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns) for stat in stats))
 
 
 @functools.lru_cache(maxsize=16)

@@ -62,7 +62,7 @@ spec:
       token: e30.e30.e30
     - name: hospital-b
   model:
-    base: {name: org/model, revision: main, path: base, digest: bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb, size: 1024}
+    base: {name: org/model, revision: main, path: base, digest: bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb, size: 1024, format: 2}
     initial: {object: "train:Net.initial"}
     exchange: {params: Diff, include: ["*lora*", head.*], buffers: ["*.ema"], dtype: BF16, filters: [{clip: 10, bufferClip: 100}], losslessDeltas: Never, maxBytes: 4Gi}
     best: {metric: loss, goal: Minimize}

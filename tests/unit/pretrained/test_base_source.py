@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 
 import pytest
 from blake3 import blake3
@@ -11,7 +12,8 @@ from typer.testing import CliRunner
 from fedjob.api.v1alpha1.base_model import Base
 from fedjob.cli.commands import app
 from fedjob.errors import ConfigError
-from fedjob.pretrained import contents
+from fedjob.pretrained import cache, contents
+from fedjob.pretrained.bundle import Bundle
 from fedjob.pretrained.source import resolve
 from harness.base_folders import SHARDS, read_folder, write_base
 
@@ -26,6 +28,15 @@ def folder(tmp_path):
 
 def find(folder, **fields):
     return resolve(Base(path=folder.name, **fields), folder.parent)
+
+
+def add(folder, *names):
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if name.endswith(".safetensors"):
+            (folder / name).write_bytes((2).to_bytes(8, "little") + b"{}")
+        else:
+            (folder / name).write_text("{}")
 
 
 def test_a_bundle_is_a_safetensors_file_with_the_documented_digest(tmp_path):
@@ -68,9 +79,9 @@ def test_a_folder_as_people_save_it_has_the_digest_of_the_clean_one(folder):
 @pytest.mark.parametrize(
     ("name", "text", "words"),
     [
-        ("modeling_own.py", "", "bypass the sites' review: 'modeling_own.py'"),
-        ("pytorch_model.BIN", "", "bypass the sites' review: 'pytorch_model.BIN'"),
-        ("1_Pooling/weights.pt", "", "'1_Pooling/weights.pt'"),
+        ("1_Pooling/pytorch_model.bin", "", "weights only in '1_Pooling/pytorch_model.bin'"),
+        ("1_Pooling/pytorch_model.bin.index.json", "{}", "weights only in '1_Pooling/pytorch_model.bin.index.json'"),
+        ("model.safetensors.index.fp16.json", json.dumps({"weight_map": {"w": "merges.txt"}}), "lists 'merges.txt'"),
         ("adapter_config.json", "{}", "fedjob export --merge"),
         ("config (1).json", "{}", "'config (1).json', expected a name of"),
         ("config.json", None, "has no config.json"),
@@ -97,6 +108,9 @@ def test_an_unfit_folder_gets_an_error_that_names_the_file(folder, name, text, w
         ({f"{n}.json": 1 for n in range(1023)}, "1025 files"),
         ({"a" * 124 + ".json": 1}, "at most 128"),
         ({"vocab.txt": 64 * MIB + 1}, "only weights may exceed"),
+        ({"a/../../b.json": 1}, "expected a name of"),
+        ({"a//b.json": 1}, "expected a name of"),
+        ({"config.json/b.json": 1}, "within another file"),
         ({"b.safetensors": 2 << 40}, "expected at most"),
     ],
 )
@@ -114,8 +128,101 @@ def test_validate_checks_the_folder(folder):
             {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
         )
     )
-    assert "valid" in CliRunner().invoke(app, ["validate", str(file)]).stdout
+    (folder / "head.pt").touch()
+    done = CliRunner().invoke(app, ["validate", str(file)])
+    assert "valid" in done.stdout
+    assert "'head.pt'" in done.stderr
     (folder / SHARDS[1]).write_text(POINTER)
     done = CliRunner().invoke(app, ["validate", str(file)])
     assert done.exit_code == 2
     assert "git lfs pull" in done.output
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ["qformer_tokenizer/tokenizer.json", "qformer_tokenizer/special_tokens_map.json"],
+        ["1_Router/query_0_Dense/config.json", "1_Router/query_0_Dense/model.safetensors"],
+        ["prophetnet.tokenizer"],
+        ["tokenizer.model.v3"],
+        ["speaker_embeddings/v2/en_fine_prompt.npy"],
+    ],
+)
+def test_what_libraries_save_is_delivered_as_format_2(folder, names):
+    assert find(folder).spec.format is None
+    add(folder, *names)
+    found = find(folder)
+    assert set(names) < set(found.bundle.names)
+    assert (found.spec.format, found.warnings) == (2, ())
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ["model_index.json", "scheduler/scheduler_config.json", "unet/diffusion_pytorch_model.fp16.safetensors"],
+        ["modules.json", "query_0_Transformer/model.safetensors", "router_config.json"],
+        ["open_clip_config.json", "open_clip_model.safetensors"],
+    ],
+)
+def test_a_model_of_another_library_needs_no_config_json(tmp_path, names):
+    add(tmp_path, *names)
+    assert find(tmp_path).bundle.names == names
+
+
+@pytest.mark.parametrize(
+    ("names", "named"),
+    [
+        (["pytorch_model.bin", "pytorch_model.bin.index.json"], "'pytorch_model.bin', 'pytorch_model.bin.index.json'"),
+        (["zero_to_fp32.py", "latest", "global_step5/states.pt", "README.md"], "'latest', 'zero_to_fp32.py'"),
+        (["colbert_linear.pt", "1_Pooling/vocab.bpe"], "'1_Pooling/vocab.bpe', 'colbert_linear.pt'"),
+        (["data/patients.json", "data/notes/1.txt"], "'data/'"),
+        (["best/config.json", "best/model.safetensors", "best/trainer_state.json"], "'best/'"),
+        (["old/config.json", "old/pytorch_model.bin"], "'old/'"),
+        (["original/consolidated.00.pth", "original/tokenizer.model"], "'original/'"),
+    ],
+)
+def test_other_files_are_left_out_and_named(folder, names, named):
+    digest = find(folder).spec.digest
+    add(folder, *names)
+    found = find(folder)
+    assert found.spec.digest == digest
+    [warning] = found.warnings
+    assert warning.endswith(f" not {named}")
+
+
+def test_a_pipeline_is_not_delivered_without_the_weights_of_a_component(tmp_path):
+    add(tmp_path, "model_index.json", "unet/model.safetensors", "vae/config.json", "vae/diffusion_pytorch_model.bin")
+    with pytest.raises(ConfigError, match=r"weights only in 'vae/diffusion_pytorch_model\.bin'"):
+        find(tmp_path)
+
+
+def test_a_link_to_a_parent_and_a_huge_directory_are_named_but_not_read(folder):
+    (folder / "1_Pooling/up").symlink_to(folder.parent)
+    add(folder, *(f"scans/{number}_config.json" for number in range(1025)))
+    assert find(folder).warnings[0].endswith(" not '1_Pooling/up', 'scans'")
+
+
+def test_a_local_script_gets_the_files_of_a_site_and_no_copy_of_the_weights(folder, tmp_path):
+    delivered = read_folder(folder)
+    add(folder, "modeling_own.py", "data/patients.json")
+    find(folder).fill(tmp_path / "view")
+    assert read_folder(tmp_path / "view") == delivered
+    assert (tmp_path / "view" / SHARDS[0]).samefile(folder / SHARDS[0])
+
+
+def test_a_digest_of_format_1_still_finds_its_files(folder, tmp_path):
+    (folder / "pytorch_model.bin.index.json").write_text(json.dumps({"weight_map": {"w": "pytorch_model-1.bin"}}))
+    names = sorted(read_folder(folder))
+    digest = Bundle.of_files(folder, names).compute_digests().base
+    add(folder, "qformer_tokenizer/tokenizer.json")
+    found = find(folder, digest=digest)
+    assert (found.bundle.names, found.spec.format) == (names, None)
+    assert "'qformer_tokenizer/'" in found.warnings[0]
+    assert cache.verify(shutil.copytree(folder, tmp_path / "copy"), digest)[0].names == names
+
+
+@pytest.mark.parametrize("shard", ["merges.txt", "../other.bin", "/data/other.bin"])
+def test_a_site_rejects_an_index_of_pickles_that_leads_to_a_file(folder, shard):
+    (folder / "pytorch_model.bin.index.json").write_text(json.dumps({"weight_map": {"w": shard}}))
+    with pytest.raises(ConfigError, match="none of its safetensors files"):
+        Bundle.of_files(folder, read_folder(folder))

@@ -8,7 +8,12 @@ _SCOPE: Final = "Base models"
 _REFUSED: Final = "The submitter's command and each site refuse the base model"
 
 BASE_FILES: Final = Limit(
-    _SCOPE, "Files of a base model", 1024, "files", "The largest public models have a few hundred shards", _REFUSED
+    _SCOPE,
+    "Files of a base model, and entries of each subdirectory",
+    1024,
+    "files",
+    "The largest public models have a few hundred shards",
+    f"{_REFUSED}. A larger subdirectory is left out with a warning",
 )
 BASE_NAME: Final = Limit(
     _SCOPE, "Path of a file in a base model", 128, "characters", "The list of files must fit in one chunk", _REFUSED

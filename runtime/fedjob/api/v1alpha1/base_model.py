@@ -20,6 +20,7 @@ Revision = Annotated[
     str, Field(max_length=128, pattern=r"^[A-Za-z0-9_][A-Za-z0-9_./-]*$", title="a branch, tag or commit")
 ]
 BaseSize = Annotated[int, Field(ge=1, le=BASE_BYTES.value)]
+BaseFormat = Annotated[int, Field(ge=1, le=2)]
 
 
 class Base(Part):
@@ -47,6 +48,11 @@ class Base(Part):
         description="Digest that the model's files must have. Filled in by `fedjob run`, `submit` and `manifest`.",
     )
     size: BaseSize | None = Field(default=None, description="Size in bytes. Filled in with the digest.")
+    format: BaseFormat | None = Field(
+        default=None,
+        description="2 if the model has subdirectories or files that a site must support. Filled in with the digest. "
+        "Default: 1.",
+    )
 
     @property
     def is_pinned(self) -> bool:
@@ -67,3 +73,4 @@ class AssignedBase(Part):
     revision: Revision | None = Field(default=None, description="Revision of name, which the site cannot verify.")
     digest: Sha256Hex = Field(description="Digest of the model's files, which the site verifies.")
     size: BaseSize = Field(description="Size in bytes.")
+    format: BaseFormat | None = Field(default=None, description="Format of the model's files. Default: 1.")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import functools
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -33,7 +34,9 @@ def read_sources(
     warnings = check_code(sources, image)
     for line in (*(series.describe() if options else ()), *omissions(sources[0], image), *warnings):
         notify(line)
-    sources = [with_pinned_base(source) for source in sources]  # after the checks, as a download may take long
+    tell_once = functools.cache(notify)
+    # After the checks, as a download may take long.
+    sources = [_pin_base(source, tell_once) for source in sources]
     if not options:
         return sources
     from .local_model import with_digest  # loads numpy
@@ -42,9 +45,9 @@ def read_sources(
     return [replace(with_digest(source), series=series.name) for source in sources]
 
 
-def with_pinned_base(source: Source) -> Source:
+def _pin_base(source: Source, tell: Callable[[str], None]) -> Source:
     """Return a job with the digest of its base model. Raises JobRejected."""
     try:
-        return replace(source, job=pin_base(source.job, source.path.resolve().parent))
+        return replace(source, job=pin_base(source.job, source.path.resolve().parent, tell))
     except ConfigError as e:
         raise JobRejected(f"{source.path}: {e}") from e

@@ -12,6 +12,8 @@ from ...pretrained.snapshots import find_folder
 from ...pretrained.source import LocalBase, resolve
 from ...transport.objects import adapter_files, tokenizer_files
 
+_REMEDY = "pass a folder with the original files as --base"
+
 
 def find_base(base: Base | None, run: Path, given: Path | None = None) -> LocalBase | None:
     """Return a job's base, verified by its digest. given: its folder, if the user names one. Raises ConfigError."""
@@ -24,25 +26,15 @@ def find_base(base: Base | None, run: Path, given: Path | None = None) -> LocalB
     start = next((each for each in starts if (each / (base.path or "")).is_dir()), starts[0])
     if not (start / (base.path or "")).is_dir():
         raise ConfigError(f"the base model is no longer in {base.path}; pass its folder with --base")
-    return _check_digest(base, resolve(base.model_copy(update={"digest": None}), start))
+    return resolve(base, start, _REMEDY)
 
 
 def _check_given(base: Base | None, folder: Path) -> LocalBase:
-    named = (base or Base(path=".")).model_copy(update={"path": str(folder), "digest": None})
+    named = (base or Base(path=".")).model_copy(update={"path": str(folder)})
     try:
-        found = resolve(named, Path.cwd())
+        return resolve(named, Path.cwd(), _REMEDY)
     except ConfigError as e:
         raise ConfigError(f"--base: {folder}: {e.__cause__ or e}") from e
-    return _check_digest(base, found)
-
-
-def _check_digest(base: Base | None, found: LocalBase) -> LocalBase:
-    if base is not None and base.digest not in (None, found.spec.digest):
-        raise ConfigError(
-            f"{found.folder} has digest {found.spec.digest}, but the job's base model had {base.digest}; pass a folder "
-            "with the original files as --base"
-        )
-    return found
 
 
 def complete_adapter(model: Path, folder: Path, base: Base | None, *, is_local: bool) -> None:
