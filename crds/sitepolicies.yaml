@@ -1374,6 +1374,13 @@ spec:
                     maxLength: 35
                     pattern: ^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,9})?(Z|[+-][0-9]{2}:[0-9]{2})$
                     format: date-time
+              operatorNamespace:
+                description: 'Namespace of the site''s operator. Its Lease fedjob-operator shows whether it runs. Allowed: lower-case letters,
+                  digits and ''-'', starting and ending with a letter or digit.'
+                type: string
+                minLength: 1
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
               siteKey:
                 description: 'Fingerprint of the site key, which other sites pin in their spec.peers.keys. Allowed: sha256: followed by 64 hexadecimal
                   digits.'

@@ -10,10 +10,7 @@ from fedjob.cluster.access import access_review
 from fedjob.cluster.access.rights import Right
 from fedjob.cluster.client import Connection
 from fedjob.cluster.errors import ApiFailure, ClusterError
-from fedjob.cluster.sites import audit_logs as cluster_audit
 from fedjob.cluster.sites.cluster_site import ClusterSite
-from fedjob.trust.approvals.stored import StoredPolicy
-from fedjob.trust.audit.logs import Logs
 
 from . import inbox
 from .catalog_pages import CatalogPages
@@ -23,7 +20,6 @@ from .mirror import Mirror
 from .problems import Problem
 from .server import ConsoleServer, Route
 from .site_pages import SitePages
-from .site_source import AuditLogs
 
 
 def create_console(
@@ -49,14 +45,6 @@ class _ClusterSource:
 
     async def list_entries(self) -> Collection[inbox.Entry]:
         return await self._jobs.read()
-
-    def describe_link(self, policy: StoredPolicy) -> inbox.Link:
-        return inbox.describe_link(policy)
-
-    async def read_audit_logs(self) -> AuditLogs:
-        logs = Logs()
-        await cluster_audit.read_operator(logs, self.site.cluster)
-        return AuditLogs(logs, is_whole=False)
 
 
 @dataclass(frozen=True)

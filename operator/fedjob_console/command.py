@@ -26,12 +26,18 @@ async def serve(cluster: Connection, port: int, *, all_namespaces: bool) -> None
     if hub_failure is not None and (all_namespaces or not shows_site):
         raise ClusterError(await _explain_failure(cluster, hub_failure, site_failure, has_policy=has_policy))
 
-    shows_hub = hub_failure is None
+    # A site's administrator may list jobs in the site's namespace too, where there usually are none.
+    shows_hub = hub_failure is None and (all_namespaces or not shows_site or await _has_jobs(cluster))
     needed = [*(needs.site_console() if shows_site else ()), *(needs.hub_console() if shows_hub else ())]
     login = LinkLogin(Person(await site.look_up_user(), (namespace,)), f"{program()} console")
     title = "All teams" if all_namespaces else cluster.namespace
     console = create_console(cluster, login, title, shows_site=shows_site, shows_hub=shows_hub, needs=needed)
     await serve_on_loopback(console, login, port)
+
+
+async def _has_jobs(cluster: Connection) -> bool:
+    found = await cluster.get(FEDERATED_JOB.path(cluster.namespace), "list the jobs", [("limit", "1")])
+    return bool(found["items"])
 
 
 async def _try_listing(cluster: Connection, path: str, what: str) -> ApiFailure | None:

@@ -16,12 +16,11 @@ SECTIONS: Final[tuple[Section, ...]] = ("waiting", "running", "blocked", "finish
 
 @dataclass(frozen=True)
 class Entry:
-    """A SiteJob with what sorting and searching need, so that only the jobs on a page are evaluated."""
+    """A SiteJob with what sorting needs, so that only the jobs on a page are evaluated."""
 
     job: StoredJob
     section: Section
     order: tuple[str, str]
-    words: str
 
 
 @dataclass(frozen=True)
@@ -52,13 +51,13 @@ class Link:
 def create_entry(raw: Raw) -> Entry:
     """Return the entry of a SiteJob."""
     job = StoredJob({**raw, "metadata": {**raw["metadata"], "managedFields": None}})
-    study = raw["spec"].get("study") or {}
-    words = f"{job.job} {study.get('title', '')} {study.get('ethicsReference', '')}".casefold()
-    return Entry(job, _choose_section(job), (raw["metadata"]["creationTimestamp"], job.name), words)
+    return Entry(job, _choose_section(job), (raw["metadata"]["creationTimestamp"], job.name))
 
 
 def _choose_section(job: StoredJob) -> Section:
     reason = job.condition("Accepted").get("reason", NEEDS_APPROVAL)
+    if job.is_stopping or job.condition("Running").get("status") == "True":
+        return "running"
     if job.has_ended or reason == DENIED:
         return "finished"
     if reason == NEEDS_APPROVAL:
@@ -69,9 +68,8 @@ def _choose_section(job: StoredJob) -> Section:
 def sort_into_sections(entries: Iterable[Entry], search: str) -> dict[Section, list[Entry]]:
     """Return the site's own jobs that match a search: the waiting ones oldest first, the others newest first."""
     sections: dict[Section, list[Entry]] = {section: [] for section in SECTIONS}
-    wanted = search.casefold()
     for entry in entries:
-        if wanted in entry.words and not entry.job.is_remote:
+        if not entry.job.is_remote and (not search or entry.job.mentions(search)):
             sections[entry.section].append(entry)
     for section, found in sections.items():
         found.sort(key=lambda entry: entry.order, reverse=section != "waiting")
@@ -92,11 +90,15 @@ def list_budgets(policy: StoredPolicy) -> list[Budget]:
 
 def describe_link(policy: StoredPolicy) -> Link:
     """Return the connection to the hub, as the site's operator has reported it."""
+    if policy.outage:
+        return Link("Not connected", False, policy.outage, "The site does not respond")
     if policy.status is None:
         return Link("Unknown", None, remark="The site has not reported yet")
     connected = next((each for each in policy.status.get("conditions") or () if each["type"] == "Connected"), None)
     if connected is None:
         return Link("Local", None, remark="The hub itself operates this site")
+    if connected["status"] == "True" and policy.outage is None:
+        return Link("Last seen connected", None, remark="The console cannot check that the site still responds")
     if connected["status"] == "True":
         return Link("Connected", True)
     return Link("Not connected", False, f"{connected['reason']}: {connected.get('message', '')}".rstrip(": "))

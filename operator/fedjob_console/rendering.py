@@ -70,6 +70,7 @@ def _create_environment() -> Environment:
         "plural": plural,
         "seconds": seconds_text,
         "time": _write_time,
+        "exact_time": _write_exact_time,
     }
     return environment
 
@@ -85,3 +86,7 @@ def _write_json(value: object) -> str:
 
 def _write_time(time: datetime) -> str:
     return f"{time.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def _write_exact_time(time: datetime) -> str:
+    return f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from fedjob.api.v1alpha1.reasons import BACKS_OFF
-from fedjob.base.text.formatting import bytes_text
+from fedjob.base.text.formatting import bytes_text, plural
 from fedjob.trust.approvals.history import BY_A_PERSON, Record
 from fedjob.trust.approvals.review import Summary
+from fedjob.trust.approvals.sent import Amount
 from fedjob.trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
 from fedjob.trust.audit.chain import Entry
 
@@ -31,7 +32,7 @@ class Standing:
 _ASK_ADMINISTRATOR: Final = "An approval cannot change this. Ask the site's administrator if the job should run."
 _NOT_ALLOWED: Final = ("Not allowed", "The site's policy does not allow this job.")
 _BLOCKED: Final = {
-    "SiteSuspended": ("Site suspended", "An administrator has suspended this site, so no job runs."),
+    "SiteSuspended": ("Site suspended", "An administrator has suspended this site, so no job may run."),
     "DataNotFound": ("Data not found", "This site does not offer the data that the job asks for."),
     "LedgerNotReady": ("Budget unknown", "The site cannot tell how much of its privacy budget is spent."),
     "NoPolicy": ("No policy", "This site has no policy yet, so no job may run."),
@@ -69,11 +70,11 @@ def explain_terms(texts: Iterable[str]) -> dict[str, str]:
 def describe_job_at_site(job: Summary, stop_remedy: str | None = None) -> Standing:
     """Return where a job stands at a site. stop_remedy: see `enforce_denial`."""
     state = job.state
-    if state.is_stopping:
-        return Standing("Stopping", "bad", "The job may no longer run here, and the site is ending its program.")
+    if state.must_stop:
+        return _describe_stop(job, stop_remedy)
     if state.reason == DENIED:
-        return _describe_denial(state, stop_remedy)
-    if state.has_ended:
+        return _describe_denial(state)
+    if state.has_ended and not state.is_running:
         return _describe_end(job)
     if state.reason == NEEDS_APPROVAL:
         return Standing("Waiting for a decision", "warn", "Nothing runs, and no data is read, until it is approved.")
@@ -87,29 +88,58 @@ def describe_job_at_site(job: Summary, stop_remedy: str | None = None) -> Standi
 
 def describe_record(record: Record) -> Standing:
     """Return a decision in the site's history."""
+    if record.decision == "Expired":
+        return Standing("Expired", "soft", f"Expired on {record.time:%Y-%m-%d at %H:%M} UTC.")
     tone: Tone = "good" if record.decision in ("Approved", "Allowed") else "bad"
     who = record.by or ("an unnamed person" if record.decision in BY_A_PERSON else "the site's policy")
     reason = f" Reason: {record.reason}" if record.reason else ""
-    return Standing(
-        record.decision, tone, f"{record.decision} by {who} on {record.time:%Y-%m-%d at %H:%M} UTC.{reason}"
-    )
+    outcome = record.outcome
+    return Standing(outcome, tone, f"{outcome} by {who} on {record.time:%Y-%m-%d at %H:%M} UTC.{reason}")
 
 
-def _describe_denial(state: State, stop_remedy: str | None) -> Standing:
+def describe_stopping(stop_remedy: str | None, outage: str | None, *, is_applied: bool) -> Standing:
+    """Return the state of a program that is no longer allowed, and is not known to have ended.
+
+    stop_remedy: see `enforce_denial`. outage: see `StoredPolicy`. is_applied: the operator has begun to stop it.
+    """
+    danger = "The program may still run and send results, because the site does not respond."
+    if stop_remedy:
+        return Standing("Still running", "bad", f"{danger} Ask the site's administrator now to {stop_remedy}")
+    if stop_remedy is not None:
+        done = "The site does not respond, so the console has stopped the program itself."
+        return Standing(
+            "Stopping", "bad", f"{done} That takes up to a minute, and the site confirms it when it is back."
+        )
+    if is_applied:
+        return Standing("Stopping", "bad", "The site is ending the program, and has not confirmed its end yet.")
+    if outage:
+        return Standing("Still running", "bad", f"{danger} Tell the site's administrator now.", outage)
+    return Standing("Still running", "bad", "The site has not applied this yet, so the program may still send results.")
+
+
+def _describe_stop(job: Summary, stop_remedy: str | None) -> Standing:
+    state = job.state
+    cause = "The job is no longer allowed here."
+    if state.reason == DENIED:
+        cause = _name_denial(state)
+    elif state.is_revoked or state.study_ended:
+        cause = "The approval of its study has ended."
+    stopping = describe_stopping(stop_remedy, job.outage, is_applied=state.is_stopping)
+    return Standing(stopping.label, stopping.tone, f"{cause} {stopping.text}", stopping.detail)
+
+
+def _describe_denial(state: State) -> Standing:
+    if not state.is_confirmed:
+        return Standing("Denial recorded", "warn", f"The site has not confirmed this yet. {_name_denial(state)}")
+    return Standing("Denied", "bad", _name_denial(state))
+
+
+def _name_denial(state: State) -> str:
     decided = state.decided
     text = f"Denied by {decided.by}." if decided and decided.by else "Denied."
     if decided and decided.reason:
-        text += f" Reason: {decided.reason}"
-    if stop_remedy:
-        danger = "The job still runs and can send results, because the site does not respond."
-        return Standing("Still running", "bad", f"{danger} {text} Ask the site's administrator now to {stop_remedy}")
-    if stop_remedy is not None:
-        done = "The site does not respond, so the console has stopped the program itself. It ends within a minute."
-        return Standing("Stopped", "bad", f"{done} {text}")
-    if not state.is_confirmed:
-        waiting = "The site has not confirmed this yet, so the job may still be running."
-        return Standing("Denial recorded", "warn", f"{waiting} {text}")
-    return Standing("Denied", "bad", text)
+        text += f" Reason: {decided.reason.rstrip('.')}."
+    return text
 
 
 def _describe_end(job: Summary) -> Standing:
@@ -124,12 +154,18 @@ def _describe_end(job: Summary) -> Standing:
     if job.state.reason not in (ACCEPTED, NEEDS_APPROVAL, UNKNOWN):
         label, text = _BLOCKED.get(job.state.reason, _NOT_ALLOWED)
         return Standing(label, "soft", f"{text} The hub has ended the job.", job.state.message)
+    if job.state.reason == ACCEPTED:
+        return Standing("Ended", "soft", f"The hub has ended the job. {_describe_permission(job.state)}")
     return Standing("Ended", "soft", "The hub has ended the job. It needs no decision.")
 
 
 def _describe_run(job: Summary) -> Standing:
     state, activity = job.state, job.activity
     permission = _describe_permission(state)
+    if job.outage and state.is_confirmed:
+        last = "running" if state.is_running else "not running"
+        text = f"The site does not respond. By its last report, the study's program was {last}."
+        return Standing("Unknown", "warn", f"{permission} {text}", job.outage)
     if state.is_running:
         return Standing("Running", "busy", f"{permission} The study's program is running at this site.")
     label = "Approved" if state.decided and state.decided.is_current else "Allowed"
@@ -174,6 +210,7 @@ _PURPOSES: Final = {
     "DeclinedTask": "the reason for skipping a round",
     "Farewell": "a notice that the program has ended",
     "ScriptLog": "the program's printed output",
+    "Status": "a report on the program's state",
 }
 _EVENTS: Final = {
     ("operator", "start"): "The study's program was started.",
@@ -200,8 +237,7 @@ def describe_entry(entry: Entry) -> str:
         case "operator", "policy":
             return f"The site's policy was {str(facts.get('reason', 'changed')).lower()}."
         case "operator", "study":
-            decision = str(facts.get("reason")).lower()
-            return f"A whole study was {decision} by {facts.get('approver') or 'a person'}: {facts.get('title')}"
+            return _describe_study(facts)
         case "operator", "charge":
             return f"ε {facts.get('cost')} was charged to the privacy budget {facts.get('budget')}."
         case "operator", "release":
@@ -209,6 +245,20 @@ def describe_entry(entry: Entry) -> str:
         case "client", "release":
             return _describe_release(facts)
     return _EVENTS.get((entry.writer, entry.event), entry.event)
+
+
+def describe_amount(amount: Amount) -> str:
+    """Return what the transfers of one purpose have sent."""
+    what = _PURPOSES.get(amount.purpose, amount.purpose)
+    return f"{what[:1].upper()}{what[1:]}: {plural(amount.count, 'transfer')}, {bytes_text(amount.size_bytes)}"
+
+
+def _describe_study(facts: Mapping[str, Any]) -> str:
+    decision = str(facts.get("reason")).lower()
+    text = f"The study “{facts.get('title')}” was {decision} by {facts.get('approver') or 'a person'}"
+    if "until" in facts:
+        return f"{text}, for up to {facts.get('maxJobs')} jobs until {str(facts['until'])[:10]}."
+    return f"{text}. Reason: {facts.get('message')}"
 
 
 def _describe_release(facts: Mapping[str, Any]) -> str:
@@ -224,6 +274,8 @@ def _describe_decision(facts: Mapping[str, Any]) -> str:
     if reason == DENIED:
         message = str(facts.get("message") or "denied")
         return message[:1].upper() + message[1:]
+    if reason == NEEDS_APPROVAL and "studyEnded" in facts:
+        return "The approval of its study had ended, so the job began to wait for a new one."
     if reason == NEEDS_APPROVAL:
         return "The job began to wait for an approval."
     return f"The site refused the job ({reason})."

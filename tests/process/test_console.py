@@ -373,10 +373,7 @@ def test_the_history_shows_a_deleted_job_with_its_text_as_text(site, visitor):
 
 
 def test_a_study_is_one_entry_whose_words_stay_text_and_whose_form_counts_once(site, visitor):
-    metadata = {"name": register.NAME, "namespace": NAMESPACE}
-    site.database.create(
-        {**register.Register().to_patch(), "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
-    )
+    site.write_studies(register.Register())
     vary = [{"field": "trainer.env.NOTE", "values": ["a", MARKUP]}]
     scope = {"maxJobs": 2, "vary": vary, "pinnedImage": f"{TRAINER['image']}@sha256:{'a' * 64}"}
     for number, note in enumerate(vary[0]["values"]):

@@ -5,6 +5,9 @@
   (dict "apiGroups" (list "fedjob.dev") "resources" (list "sitepolicies") "resourceNames" (list "default") "verbs" (list "get"))
   (dict "apiGroups" (list "") "resources" (list "configmaps") "resourceNames" (list "fj-studies") "verbs" (list "patch"))
   (dict "apiGroups" (list "") "resources" (list "configmaps") "verbs" (list "list")) }}
+{{- if include "fedjob-site.remote" . }}
+{{- $rules = append $rules (dict "apiGroups" (list "coordination.k8s.io") "resources" (list "leases") "resourceNames" (list "fedjob-operator") "verbs" (list "get")) }}
+{{- end }}
 {{- $pull := include "fedjob-site.pull" . | fromJson }}
 {{- include "fedjob.consoleObjects" (dict
   "root" . "kind" "site" "name" (printf "%s-site-console" (.Release.Name | trunc 44 | trimSuffix "-")) "labels" (include "fedjob-site.labels" . | fromYaml)

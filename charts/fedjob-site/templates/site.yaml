@@ -79,6 +79,9 @@ rules:
   - {apiGroups: [fedjob.dev], resources: [sitepolicies], verbs: [get, list, watch]}
   - {apiGroups: [""], resources: [configmaps], verbs: [list]}  # the history and the audit log
   - {apiGroups: [""], resources: [configmaps], resourceNames: [fj-studies], verbs: [patch]}
+  {{- if $remote }}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [fedjob-operator], verbs: [get]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -1,5 +1,6 @@
 // Keeps the parts of a page that have `data-live` current. Pages also work without it.
 // A job's text is never replaced under its reader: if `data-version` differs, the page only says so.
+// If `data-offer` differs, its forms are for another decision, so the page updates only its state.
 (() => {
   const PERIOD_MILLISECONDS = 4000;
   const main = document.querySelector("main");
@@ -53,8 +54,10 @@
       tell("This job has changed since you opened it. Reload the page, and read it again before you decide.");
       return false;
     }
-    tell("");
-    for (const part of document.querySelectorAll("[data-live]")) {
+    const isOvertaken = page.querySelector("main").dataset.offer !== main.dataset.offer;
+    const standing = page.querySelector("#standing .why p")?.textContent;
+    tell(isOvertaken ? `${standing} The decisions on offer have changed, so reload the page before you decide.` : "");
+    for (const part of document.querySelectorAll(isOvertaken ? "#standing, #sent" : "[data-live]")) {
       const fresh = page.getElementById(part.id);
       if (fresh) replace(part, fresh);
     }

@@ -82,7 +82,13 @@ class SiteRecords:
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the leader's tasks, which run until cancelled. Start them once the store is complete."""
-        return self._audit.run(), self._ledgers.follow(), self._studies.follow(), self._volumes.sweep_for_ever()
+        return (
+            self._audit.run(),
+            self._ledgers.follow(),
+            self._studies.follow(),
+            self._histories.follow_studies(self._studies.cached),
+            self._volumes.sweep_for_ever(),
+        )
 
     async def flush(self) -> None:
         """Give the audit logs a moment to store what is queued, before the operator exits."""

@@ -19,12 +19,14 @@ from fedjob.trust.approvals import history
 from fedjob.trust.approvals import register as studies
 from fedjob.trust.approvals.answers import Patch
 from fedjob.trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
+from fedjob.trust.audit.logs import Logs
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 
 from .. import site_policy, stopping
 from ..home import NAMESPACE, Home, find_default_home
 from ..store.database import Database
+from .job_files import AuditSources
 
 _Result = TypeVar("_Result")
 _MANAGER = "fedjob-cli"
@@ -63,6 +65,7 @@ class MachineSite:
     home: Home
     database: Database
     where = "on this machine"
+    reads_all_logs = True
 
     def read_time(self) -> datetime:
         """See `Site.read_time`."""
@@ -96,12 +99,23 @@ class MachineSite:
         raw = await self.read_record(studies.NAME)
         return bool(raw) and self._patch(raw, register.to_patch()) is not None
 
+    async def read_audit_logs(self) -> Logs:
+        """See `Site.read_audit_logs`."""
+        return await asyncio.to_thread(AuditSources(self.home).read, may_be_empty=True)
+
     async def get_policy(self) -> StoredPolicy:
         """See `Site.get_policy`."""
         raw = site_policy.read(self.database)
         if raw is None:
-            return StoredPolicy()
-        return replace(read_policy(raw), folders=self._list_folders())
+            return StoredPolicy(outage=self._find_outage())
+        return replace(read_policy(raw), folders=self._list_folders(), outage=self._find_outage())
+
+    def _find_outage(self) -> str | None:
+        try:
+            is_running = self.home.has_service()
+        except OSError:
+            return None
+        return "" if is_running else f"the site's service is not running; see: {write_command(self.home, 'status')}"
 
     def _list_folders(self) -> dict[str, str]:
         try:

@@ -27,7 +27,7 @@ from fedjob.cli.approvals.commands import (
     Yes,
 )
 from fedjob.cli.audit import commands as audit_commands
-from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Since
+from fedjob.cli.audit.commands import After, EventFilter, Heads, JobFilter, Since, StudyFilter
 from fedjob.cli.cluster.options import parse_duration
 from fedjob.cli.cluster.runner import refuse
 from fedjob.cli.console import Port
@@ -347,6 +347,7 @@ def resume(home: HomeOption = None) -> None:
 @audit.command(epilog=_EXIT_CODES)
 def show(
     job: JobFilter = None,
+    study: StudyFilter = None,
     event: EventFilter = None,
     since: Since = None,
     output: OutputFormat = "table",
@@ -357,7 +358,8 @@ def show(
     Example: `fedjob-site audit show --job digits`
     """
     with _site(home) as site:
-        audit_commands.run_show(job_files.AuditSources(site), output, job=job, site=None, event=event, since=since)
+        sources = job_files.AuditSources(site)
+        audit_commands.run_show(sources, output, job=job, study=study, site=None, event=event, since=since)
 
 
 @audit.command(epilog=_EXIT_CODES)

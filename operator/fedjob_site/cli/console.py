@@ -14,7 +14,6 @@ from fedjob.cluster.errors import ClusterError
 from fedjob.errors import ConfigError, FedJobError
 from fedjob.jobfile import JobFileError
 from fedjob.telemetry.logs import as_json
-from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob_console import inbox
 from fedjob_console.login import LinkLogin, Login
 from fedjob_console.problems import Problem
@@ -23,7 +22,6 @@ from fedjob_console.serving import create_tls, serve_on_loopback, serve_team
 from fedjob_console.sessions import Person
 from fedjob_console.settings import SiteConsole
 from fedjob_console.site_pages import SitePages
-from fedjob_console.site_source import AuditLogs
 from fedjob_console.team_login import create_login
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
@@ -31,7 +29,6 @@ from fedjob_operator.kube.cluster import ApiError
 from ..home import Home
 from ..store.database import Database
 from .approvals import MachineSite, write_command
-from .job_files import AuditSources
 from .status_report import find_site_name
 
 log = logging.getLogger("fedjob_site.console")
@@ -53,16 +50,6 @@ class _MachineSource:
         self._entries = {uid: self._entries[uid] for uid in database.list_uids(kind) if uid in self._entries}
         self._version = version
         return self._entries.values()
-
-    def describe_link(self, policy: StoredPolicy) -> inbox.Link:
-        if self.site.home.has_service():
-            return inbox.describe_link(policy)
-        detail = f"the site's service is not running; see: {write_command(self.site.home, 'status')}"
-        return inbox.Link("Not connected", False, detail)
-
-    async def read_audit_logs(self) -> AuditLogs:
-        logs = await asyncio.to_thread(AuditSources(self.site.home).read, may_be_empty=True)
-        return AuditLogs(logs, is_whole=True)
 
 
 def _create_console(home: Home, database: Database, login: Login) -> ConsoleServer:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -11,15 +14,17 @@ from typing import Any
 
 import yaml
 
+from fedjob.trust.approvals import register
 from fedjob.trust.approvals.history import describe_decision
 from fedjob.trust.approvals.stored import StoredJob
-from fedjob.trust.audit import ENTRIES_KEY, SEGMENT_LABEL, chain
+from fedjob.trust.audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL, chain
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import history
 from fedjob_site import site_policy
 from fedjob_site.home import NAMESPACE, Home
 from fedjob_site.store.database import Database
 from harness.approvals import MANUAL
+from harness.patience import wait_until
 from harness.policies import SPEC
 
 
@@ -39,6 +44,49 @@ class StoredSite:
         status = {"observedGeneration": raw["metadata"]["generation"], "conditions": [condition]}
         return StoredJob(self.database.replace({**raw, "status": status}, status=True))
 
+    def report(self, name: str, running: str = "Running", **status: Any) -> StoredJob:
+        """Report that a job's script has started. running: the reason of its condition Running."""
+        job = self.read(name)
+        condition = {"type": "Running", "status": str(running == "Running"), "reason": running}
+        status = {**job.status, "run": 1, "conditions": [job.condition("Accepted"), condition], **status}
+        return StoredJob(self.database.replace({**job.raw, "status": status}, status=True))
+
+    @contextlib.contextmanager
+    def holding_lock(self) -> Iterator[None]:
+        """Hold the lock of the site's service inside the block, so that the site appears to respond."""
+        descriptor = wait_until(self.home.lock)
+        try:
+            yield
+        finally:
+            os.close(descriptor)
+
+    def read_studies(self) -> register.Register:
+        """Return the register of studies."""
+        return register.read_register(self.database.get("ConfigMap", NAMESPACE, register.NAME))
+
+    def write_studies(self, studies: register.Register) -> None:
+        """Replace the register of studies."""
+        metadata = {"name": register.NAME, "namespace": NAMESPACE}
+        self.database.apply({**studies.to_patch(), "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+
+    def run(self, *words: str, person: str = "colleague") -> str:
+        """Return all output of a command of `fedjob-site`, on one line."""
+        command = [sys.executable, "-m", "fedjob_site.cli.main", *words, "--home", self.home.path]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "SUDO_USER": person})  # fmt: skip
+        assert "Traceback" not in done.stderr, done.stderr
+        return " ".join(f"{done.stdout} {done.stderr}".split())
+
+    def add_client_entries(self, job: str, *releases: dict[str, Any]) -> None:
+        """Append releases to the log of a job's client."""
+        path = self.home.read_config().audit_folder / AUDIT_FOLDER / job / "digest" / "client.jsonl"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        text = path.read_text() if path.exists() else ""
+        head = chain.read(text.splitlines()[-1]).head if text else chain.Head(f"client/a/{job}/1")
+        for facts in releases:
+            entry = chain.following(head, datetime.now(UTC), "release", {"job": job, "receiver": "server", **facts})
+            head, text = entry.head, text + entry.line
+        path.write_text(text)
+
     def retire(self, name: str) -> None:
         """Record the decision on a job as the operator does, and delete the job as its hub does."""
         job = self.read(name)
@@ -55,10 +103,11 @@ class StoredSite:
         return self.read(name).raw["spec"].get("approval")
 
     def write_audit_log(self, *entries: dict[str, Any], edit: tuple[str, str] = ("", "")) -> None:
-        """Store decisions with these facts as the operator's log. edit: a text to replace in it afterwards."""
+        """Store decisions, or a given `event`, as the operator's log. edit: a text to replace in it afterwards."""
         head, text = chain.Head("operator/fedjob/1"), ""
         for facts in entries:
-            entry = chain.following(head, datetime.now(UTC), "decision", facts)
+            others = {name: value for name, value in facts.items() if name != "event"}
+            entry = chain.following(head, datetime.now(UTC), facts.get("event", "decision"), others)
             head, text = entry.head, text + entry.line
         metadata = {"name": "fj-audit-000001", "namespace": NAMESPACE, "labels": {SEGMENT_LABEL: "true"}}
         data = {ENTRIES_KEY: text.replace(*edit)}

@@ -8,7 +8,8 @@ from typing import Final
 
 from fedjob.api.limits import HISTORY_BYTES, HISTORY_RECORDS
 from fedjob.trust.approvals import history
-from fedjob.trust.approvals.history import Record
+from fedjob.trust.approvals.history import Record, Script
+from fedjob.trust.approvals.register import StudyApproval
 from fedjob.trust.approvals.stored import StoredJob, UnreadableError
 
 from ... import names
@@ -20,14 +21,32 @@ _SHARE_FOR_REFUSALS: Final = 0.25  # anyone at the hub can cause them
 
 def find_decision(job: StoredJob, seen: ObservedSite, now: datetime, stored: Iterable[str]) -> Record | None:
     """Return the record that a SiteJob needs, if any. job: with its planned status. stored: names of ConfigMaps."""
-    before = StoredJob(seen.site_job).condition("Accepted")
-    if before == job.condition("Accepted") and before.get("status") == "True":  # earlier, as before an upgrade
-        now = moment(before.get("lastTransitionTime")) or now
+    before = StoredJob(seen.site_job)
     try:
         withdrawal = seen.studies.find_withdrawal(job) if seen.studies else None
-        return history.describe_decision(job, now, stored, withdrawal) if job.is_judged else None
+        time = _find_time(before, job, now)
+        script = _describe_script(before, job)
+        return history.describe_decision(job, time, stored, withdrawal, script) if job.is_judged else None
     except UnreadableError:  # from a newer hub; it does not run
         return None
+
+
+def _find_time(before: StoredJob, job: StoredJob, now: datetime) -> datetime:
+    """Return when the decision on a job was made. before: with its present status."""
+    accepted = before.condition("Accepted")
+    since = moment(accepted.get("lastTransitionTime"))
+    if accepted.get("status") != "True" or since is None:
+        return now
+    if accepted == job.condition("Accepted"):  # earlier, as before an upgrade
+        return since
+    denied_at = job.denied_at
+    return denied_at if denied_at and since <= denied_at < now else now
+
+
+def _describe_script(before: StoredJob, job: StoredJob) -> Script:
+    if job.is_stopping or before.condition("Running").get("status") == "True":
+        return "Running"
+    return "Ended" if before.has_started else "NotStarted"
 
 
 def list_sizes(marks: Mapping[str, str]) -> list[int]:
@@ -37,19 +56,28 @@ def list_sizes(marks: Mapping[str, str]) -> list[int]:
 
 def has_room(record: Record, sizes: list[int]) -> bool:
     """Return whether a history takes a record. A person's decision always fits, as a hub cannot cause one."""
-    if record.decision in history.BY_A_PERSON:
+    if not record.is_automatic:
         return True
     share = _SHARE_FOR_REFUSALS if record.decision == "Refused" else 1
     return len(sizes) < share * HISTORY_RECORDS.value and sum(sizes) < share * HISTORY_BYTES.value
 
 
 def manifest(record: Record, job: StoredJob, policy: Raw | None) -> Manifest:
+    """Return the ConfigMap of a job's record."""
+    return _build_config_map(job.raw["metadata"]["namespace"], record, history.encode(record, job, policy))
+
+
+def study_manifest(namespace: str, record: Record, approval: StudyApproval, policy: Raw | None) -> Manifest:
+    """Return the ConfigMap of a study's record."""
+    return _build_config_map(namespace, record, history.encode_study(approval, policy))
+
+
+def _build_config_map(namespace: str, record: Record, data: str) -> Manifest:
     """Return the ConfigMap of a record. Its size is in the one annotation that the operator's cache keeps."""
-    data = history.encode(record, job, policy)
     index = record.model_dump_json()
     metadata = {
         "name": record.name,
-        "namespace": job.raw["metadata"]["namespace"],
+        "namespace": namespace,
         "labels": {names.MANAGED_BY: names.MANAGER, history.LABEL: record.decision},
         "annotations": {history.INDEX_ANNOTATION: index, names.HASH_ANNOTATION: str(len(data) + len(index))},
     }

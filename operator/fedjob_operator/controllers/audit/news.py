@@ -13,6 +13,7 @@ from typing import NamedTuple
 from fedjob.trust.audit import archives
 
 from ... import names
+from ...resources.observed import stamp
 from .recorded import JobRecord, Recorded, key_of
 from .sightings import (
     ArchiveSighting,
@@ -26,7 +27,8 @@ from .sightings import (
 )
 
 _MARK_DIGITS = 32
-_NO_NEWS = frozenset({"policyGeneration", "title", "ethicsReference"})  # in a decision; its digest covers the study
+# In a decision. Its digest covers the study, and its message tells of an end.
+_NO_NEWS = frozenset({"policyGeneration", "title", "ethicsReference", "decided", "studyEnded"})
 _UNQUOTED = frozenset({"pods.env"})  # may hold a proxy's password, and entries are logged
 
 
@@ -85,14 +87,17 @@ def of_studies(recorded: Recorded, sighting: StudySighting) -> Iterator[News]:
     present = {each.id for each in sighting.approvals}
     recorded.studies = {study: reason for study, reason in recorded.studies.items() if study in present}
     for each in sighting.approvals:
-        identity = {"study": each.id, "title": each.title}
+        identity = {"study": each.id, "title": each.title, "ethicsReference": each.description.get("ethicsReference")}
         if each.id not in recorded.studies:
             recorded.studies = {**recorded.studies, each.id: "Approved"}
             terms = each.model_dump(mode="json", include={"until", "max_jobs", "digest", "submitter"})
-            yield News("study", {**identity, "reason": "Approved", "approver": each.by, **terms})
+            yield News(
+                "study", {**identity, "reason": "Approved", "approver": each.by, "decided": stamp(each.time), **terms}
+            )
         if (end := each.withdrawal) and recorded.studies[each.id] != "Withdrawn":
             recorded.studies = {**recorded.studies, each.id: "Withdrawn"}
-            yield News("study", {**identity, "reason": "Withdrawn", "approver": end.by, "message": end.reason})
+            facts = {"approver": end.by, "decided": stamp(end.time), "message": end.reason}
+            yield News("study", {**identity, "reason": "Withdrawn", **facts})
 
 
 def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:

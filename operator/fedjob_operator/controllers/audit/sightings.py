@@ -20,7 +20,7 @@ from fedjob.trust.audit.chain import Entry, Head
 from fedjob.trust.policy.approval import assignment_digest
 
 from ... import names
-from ...resources.observed import BatchJob, ObservedSite, Raw, condition
+from ...resources.observed import BatchJob, ObservedSite, Raw, condition, stamp
 from ...resources.plan import Plan
 from ..common.conditions import TRUE
 
@@ -186,6 +186,7 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
         decision = {**_verdict(raw), **origin, "workflow": (spec.get("workflow") or {}).get("type"), **asked, **under}
         study = spec.get("study") or {}
         decision |= {name: study.get(name) for name in ("title", "ethicsReference")}
+        decision |= _find_times(StoredJob(raw))
     claim = raw["status"].get("auditClaim") or _claim(policy.get("spec") or {})
     start = {"attempt": job["attempt"], **asked, "claim": claim}
     return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan), _find_report(seen, plan))
@@ -209,6 +210,12 @@ def _verdict(raw: Raw) -> dict[str, Any]:
         "message": message,
         **({"approver": decided_by.get("by"), "study": decided_by["study"]} if "study" in decided_by else {}),
     }
+
+
+def _find_times(job: StoredJob) -> dict[str, str]:
+    """Return when a job lost its permission, which is before the entry if the operator was down."""
+    times = {"decided": job.denied_at, "studyEnded": job.study_ended}
+    return {name: stamp(time) for name, time in times.items() if time}
 
 
 def _assignment_digest(spec: Raw) -> str | None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from fedjob.telemetry.site_record import REASONS, SiteRecord, of_dict
+from fedjob.telemetry.site_record import REASONS, SiteRecord
+from fedjob.trust.approvals.stored import StoredJob
 
 from ...resources.observed import ObservedSite, Raw
 
@@ -13,7 +14,7 @@ FIELDS = ("progress", "outputs")
 
 def counts(seen: ObservedSite) -> dict[str, int] | None:
     """Return status.progress. Clients tell totals, so the highest count holds whichever pods are still known."""
-    told = (of_dict(_status(seen).get("progress")), *seen.scraped, *(pod.record for pod in seen.pods))
+    told = (StoredJob(seen.site_job).counts, *seen.scraped, *(pod.record for pod in seen.pods))
     total = None
     for record in filter(None, told):
         total = record.at_least(total)

@@ -43,6 +43,7 @@ def policy_status(
         states[_KEY_READY] = State(TRUE, "KeptBySite") if remote else State(TRUE, "KeptByHub", _AT_THE_HUB)
     states |= checks_valid(raw) | settings_effective(raw) | ledger_ready(raw, ledger)
     optional = {
+        "operatorNamespace": settings.namespace if settings else None,
         "siteKey": key.fingerprint,
         "nextSiteKey": key.next_fingerprint,
         "peerTrust": "Pins" if remote and (raw["spec"].get("peers") or {}).get("keys") else "Hub",

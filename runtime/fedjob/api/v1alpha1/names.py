@@ -21,6 +21,8 @@ COMPLETE_ANNOTATION: Final = f"{GROUP}/job-complete"  # "true" once the scripts 
 ENDED_ANNOTATION: Final = f"{GROUP}/job-ended"  # "true" in the hub's cluster, while the job is complete or has failed
 RETRY_ANNOTATION: Final = f"{GROUP}/retry"  # on a FederatedJob; see `api.retries`
 DENIAL_REASON_ANNOTATION: Final = f"{GROUP}/denial-reason"  # why spec.approval denies the job; the hub is told
+DECIDED_ANNOTATION: Final = f"{GROUP}/decided-at"  # when a person has set spec.approval
+LAST_COUNTS_ANNOTATION: Final = f"{GROUP}/last-counts"  # status.progress of a script stopped without the operator
 REVIEWED_ANNOTATION: Final = f"{GROUP}/reviewed-spec"  # the assignment that spec.approval is for, compressed
 # Of SiteJobs in another cluster: digest of what the hub has sent, "" once the hub has withdrawn the job.
 # Of a client's Secret: digest of its key's assignment.

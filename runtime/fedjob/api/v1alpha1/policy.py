@@ -842,6 +842,9 @@ class PodDefaults(Part):
 class PolicyStatus(WorkStatus):
     """Observed state of the policy."""
 
+    operator_namespace: DnsLabel | None = Field(
+        default=None, description="Namespace of the site's operator. Its Lease fedjob-operator shows whether it runs."
+    )
     site_key: Sha256 | None = Field(
         default=None, description="Fingerprint of the site key, which other sites pin in their spec.peers.keys."
     )

@@ -57,7 +57,7 @@ Digest = Annotated[
     ),
 ]
 OptionalJob = Annotated[str | None, typer.Argument(metavar="JOB", help=_JOB_HELP, show_default=False)]
-Everything = Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait.")]
+Everything = Annotated[bool, typer.Option("--all", help="Also list the jobs that do not wait, and ended studies.")]
 InHistory = Annotated[
     bool,
     typer.Option(

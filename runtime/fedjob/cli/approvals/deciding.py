@@ -68,6 +68,8 @@ def approve(request: Request, *, lifts_denial: bool) -> int:
         refuse(f"nothing was approved: {request.name} has been denied; to lift the denial, {how}", EXIT_CLUSTER)
     except answers.StudyEndedError:
         refuse("nothing was approved: the study's approval has just ended; run this command again", EXIT_CLUSTER)
+    except answers.AlreadyDecidedError as e:
+        refuse(f"nothing was approved: {one_line(str(e), _MOST_MESSAGE_BYTES)}", EXIT_CLUSTER)
     except answers.JobChangedError:
         refuse(f"nothing was approved: {_explain_change(request)}", EXIT_CLUSTER)
     return _report(request, outcome)
@@ -108,6 +110,8 @@ def deny(request: Request, reason: str, *, asks: bool) -> int:
         if (asks or request.digest) and (proposed := deciding_studies.find_proposal(request)):
             return deciding_studies.deny(request, *proposed, reason)
         outcome = _deny(request, reason, asks=asks)
+    except answers.AlreadyDecidedError as e:
+        refuse(f"nothing was denied: {one_line(str(e), _MOST_MESSAGE_BYTES)}", EXIT_CLUSTER)
     except answers.JobChangedError:
         refuse(f"nothing was denied: {_explain_change(request)}; to deny it unseen, use only --yes", EXIT_CLUSTER)
     code = _report(request, outcome)
@@ -168,8 +172,7 @@ async def _record_and_wait(
 ) -> Outcome:
     by = await site.look_up_user()
     policy = await site.get_policy()
-    versions = (await site.read_studies()).list_for(job) if job.has_scope else []
-    study_in_force = next((each.id for each in versions if each.find_state(site.read_time()) == "Approved"), None)
+    study_in_force = (await site.read_studies()).find_in_force(job, site.read_time()) if job.has_scope else None
 
     def summarize_now(current: StoredJob) -> Summary:
         return summarize(current, policy, site.read_time())
@@ -225,7 +228,9 @@ def _describe_record(outcome: Outcome) -> str:
         return f"{participle} {outcome.job} with digest {outcome.digest}"
     decided = outcome.summary.state.decided if outcome.summary else None
     if decided is not None and decided.is_current:
-        return f"{outcome.job} is already {participle}; nothing was changed"
+        text = f"{outcome.job} is already {participle}; nothing was changed"
+        dropped = ", and your reason was not recorded" if outcome.decision == "Denied" else ""
+        return f"{text}{dropped}: {one_line(answers.explain_earlier(decided), _MOST_MESSAGE_BYTES)}"
     return f"{outcome.job} needs no approval under the site's policy; nothing was changed"
 
 

@@ -30,7 +30,7 @@ def find_proposal(request: Request) -> tuple[StoredJob, Review, Terms] | None:
 
 
 def approve(request: Request, job: StoredJob, shown: Review, terms: Terms) -> int:
-    """Approve a study, and return the exit code. Raises JobChangedError."""
+    """Approve a study, and return the exit code. Raises AnswerError."""
     extent = f"up to {plural(terms.max_jobs, 'job')} until {terms.until:%Y-%m-%d}"
     if request.digest is None:
         _show(request, shown, "approve")
@@ -50,7 +50,7 @@ def approve(request: Request, job: StoredJob, shown: Review, terms: Terms) -> in
 
 
 def deny(request: Request, job: StoredJob, shown: Review, terms: Terms, reason: str) -> int:
-    """Deny the waiting jobs of a study, and return the exit code. Raises JobChangedError."""
+    """Deny the waiting jobs of a study, and return the exit code. Raises AnswerError."""
     if request.digest is None:
         _show(request, shown, "deny")
         waiting = plural(len(terms.waiting), "waiting job")
@@ -79,7 +79,7 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
         done = (
             f"withdrew {terms.id} and any other version of the study"
             if is_recorded
-            else f"{terms.id} is already withdrawn"
+            else f"{terms.id} is already withdrawn, so your reason was not recorded"
         )
         text = f"{done}; its unfinished jobs wait for a new approval"
         _report(request, text, decision="Withdrawn", study=terms.id, isRecorded=is_recorded)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime
 from typing import Any, Final
@@ -50,31 +50,35 @@ def render_list(
 
 
 def render_studies(studies: Sequence[Terms]) -> str:
-    """Return a row for each approved study."""
-    rows = [["APPROVED STUDY", "JOBS", "ENDS (UTC)", "BY", "TITLE"]]
+    """Return a row for each approval of a study."""
+    rows = [["APPROVED STUDY", "STATE", "JOBS", "ENDS (UTC)", "BY", "ETHICS", "TITLE"]]
     for each in studies:
-        texts = [_quote(each.by) if each.by else "-", _quote(each.title, _MOST_STUDY_CHARACTERS)]
-        rows.append([reveal(each.id), f"{each.used_jobs}/{each.max_jobs}", f"{each.until:%Y-%m-%d %H:%M}", *texts])
+        jobs = f"{each.used_jobs}/{each.max_jobs}"
+        end = min(each.until, each.withdrawal.time) if each.withdrawal else each.until
+        texts = _quote_all((each.by, each.ethics_reference, each.title))
+        rows.append([reveal(each.id), each.state, jobs, f"{end:%Y-%m-%d %H:%M}", *texts])
     return table.text(rows)
 
 
 def render_history(records: Sequence[Record]) -> str:
     """Return a row for each decision. Texts of people are quoted, so that none can pass for another column."""
-    rows = [["TIME (UTC)", "JOB", "DECISION", "RECORD", "BY", "ETHICS", "TITLE"]]
+    rows = [["TIME (UTC)", "JOB", "DECISION", "RECORD", "BY", "ETHICS", "TITLE", "REASON"]]
     for each in records:
-        texts = [
-            _quote(text, _MOST_STUDY_CHARACTERS) if text else "-"
-            for text in (each.by, each.ethics_reference, each.title)
-        ]
-        rows.append([f"{each.time:%Y-%m-%d %H:%M}", reveal(each.job), each.decision, each.name, *texts])
+        subject = "(whole study)" if each.study else reveal(each.job)
+        texts = _quote_all((each.by, each.ethics_reference, each.title, each.reason))
+        rows.append([f"{each.time:%Y-%m-%d %H:%M}", subject, each.outcome, reveal(each.study or each.name), *texts])
     return table.text(rows)
+
+
+def _quote_all(texts: Iterable[str | None]) -> list[str]:
+    return [_quote(text, _MOST_STUDY_CHARACTERS) if text else "-" for text in texts]
 
 
 def describe_decision(record: Record) -> str:
     """Return a record's decision, with the person and their reason."""
     who = f" by {_quote(record.by)}" if record.by else ""
     why = f"; reason: {_quote(record.reason, len(record.reason))}" if record.reason else ""
-    return f"Decision: {record.decision}{who}{why}"
+    return f"Decision: {record.outcome}{who}{why}"
 
 
 def _quote(text: str, most: int = _MOST_NAME_CHARACTERS) -> str:
@@ -90,6 +94,8 @@ def _name_state(summary: Summary) -> str:
     state = summary.state
     is_approved = state.reason == ACCEPTED and state.decided is not None and state.decided.is_current
     word = "Approved" if is_approved else state.reason
+    if state.must_stop:
+        return f"{'Revoked' if state.is_revoked else word} (may still run)"
     if state.has_ended:
         return f"{word} (ended)"
     return word if state.is_confirmed else f"{word} (unconfirmed)"

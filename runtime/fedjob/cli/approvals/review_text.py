@@ -75,6 +75,8 @@ def _add_job(page: Page, review: Review) -> None:
     page.add_heading("Job")
     page.add_row("Name", f"{review.job} of the hub {review.hub}")
     page.add_rows("State", list(_describe_state(page, review.state)))
+    if review.outage:
+        page.add_row("OUT OF DATE", review.outage)
     if review.earlier:
         page.add_row("EARLIER", f"the last approval of this study {review.earlier}")
     if review.why_policy_unknown:
@@ -106,10 +108,12 @@ def _describe_state(page: Page, state: State) -> Iterator[str]:
     yield _describe_verdict(page, state)
     if state.reason == DENIED and state.decided is not None and state.decided.reason:
         yield f"reason: {page.format_value(state.decided.reason)}"
-    if state.has_ended:
-        yield "the job has ended"
+    if state.must_stop:
+        yield "it is no longer allowed, but its script MAY STILL RUN and send results"
     elif state.is_running:
         yield "its script is running"
+    if state.has_ended:
+        yield "the job has ended"
     if not state.is_confirmed:
         yield "the site's operator has not judged this version of the job yet"
     elif state.reason in (ACCEPTED, NEEDS_APPROVAL, DENIED) and _is_refusal(state.reason_if_undecided):

@@ -16,10 +16,12 @@ from ...base.text.formatting import names_text, plural
 from ...cluster.errors import ClusterError
 from ...cluster.sites import records
 from ...cluster.sites.site import Place, Site, find_job
-from ...trust.approvals import answers
-from ...trust.approvals.history import History, Record
-from ...trust.approvals.proposal import ID_PREFIX, Terms, describe, group_by_study, list_in_force
+from ...trust.approvals import answers, sent
+from ...trust.approvals.history import History, Record, add_studies
+from ...trust.approvals.proposal import ID_PREFIX, Terms, describe_all, group_by_study
+from ...trust.approvals.register import Register
 from ...trust.approvals.review import Review, Summary, review, summarize
+from ...trust.approvals.sent import Sent
 from ...trust.approvals.state import NEEDS_APPROVAL
 from ...trust.approvals.stored import StoredJob, StoredPolicy, UnreadableError, is_named
 from ..cluster.runner import refuse
@@ -27,6 +29,7 @@ from ..options import Output
 from .list_text import describe_decision, render_history, render_list, render_studies, to_document
 from .page import Page
 from .review_text import render_review
+from .sent_text import add_sent
 from .study_text import add_terms
 
 _USUAL_COLUMNS: Final = 80
@@ -39,7 +42,7 @@ class _Listing:
     """The jobs of a site.
 
     where: see `Site.where`. unreadable: why, by the name of the SiteJob. hidden: the number of jobs that do not wait. remote_sites: those in
-    other clusters, for which the namespace has the hub's copies. studies: the approvals in force. groups: see `group_by_study`.
+    other clusters, for which the namespace has the hub's copies. studies: the approvals to list. groups: see `group_by_study`.
     withdrawn: the groups with a job whose approval was withdrawn.
     """
 
@@ -53,6 +56,16 @@ class _Listing:
     studies: list[Terms] = field(default_factory=list)
     groups: dict[str, list[StoredJob]] = field(default_factory=dict)
     withdrawn: set[str] = field(default_factory=set)
+
+
+@dataclass(frozen=True)
+class _Study:
+    """An approval. running: the jobs that may still run although it has ended. outage: see `StoredPolicy`."""
+
+    terms: Terms
+    sent: Sent
+    running: list[str]
+    outage: str | None
 
 
 def show_list(place: Place, output: Output, *, everything: bool) -> None:
@@ -76,6 +89,7 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
 async def _read_listing(site: Site, *, everything: bool) -> _Listing:
     policy = await site.get_policy()
     listing = _Listing(site.where, site.read_time(), policy)
+    register = await site.read_studies()
     scoped = []
     async for job in site.list_jobs():
         if job.has_scope and not everything:
@@ -83,27 +97,28 @@ async def _read_listing(site: Site, *, everything: bool) -> _Listing:
         if job.is_remote:
             listing.remote_sites.add(job.site)
         else:
-            _add_job(listing, job, everything=everything)
+            _add_job(listing, job, register, everything=everything)
     if not (listing.summaries or listing.unreadable or listing.hidden):
         await site.require_site(policy)
-    register = await site.read_studies()
-    listing.studies = list_in_force(register, policy.spec, listing.now)
+    studies = describe_all(register.approvals, register, policy.spec, listing.now)
+    listing.studies = [each for each in studies if everything or each.state == "Approved"]
     listing.groups = group_by_study(scoped, policy.spec, register, listing.now)
-    listing.withdrawn = {name for name, jobs in listing.groups.items() if any(map(register.find_withdrawal, jobs))}
+    listing.withdrawn = {name for name, jobs in listing.groups.items() if any(map(register.is_withdrawn, jobs))}
     return listing
 
 
-def _add_job(listing: _Listing, job: StoredJob, *, everything: bool) -> None:
+def _add_job(listing: _Listing, job: StoredJob, register: Register, *, everything: bool) -> None:
     is_settled = job.has_ended or (job.is_judged and job.condition("Accepted").get("reason") != NEEDS_APPROVAL)
-    if is_settled and not everything:
+    must_stop = job.is_stopping or register.must_stop(job, listing.now)
+    if is_settled and not (everything or must_stop):
         listing.hidden += 1
         return
     try:
-        summary = summarize(job, listing.policy, listing.now)
+        summary = summarize(job, listing.policy, listing.now, register)
     except UnreadableError as e:
         listing.unreadable[job.name] = str(e)
         return
-    if everything or summary.state.is_waiting:
+    if everything or summary.state.is_waiting or summary.state.must_stop:
         listing.summaries.append(summary)
     else:
         listing.hidden += 1
@@ -119,6 +134,8 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
         notes.append(f"to include {others}, use: {place.write_command('approvals', '--all')}")
     if everything:
         notes.append(f"for jobs that the hub has deleted, use: {place.write_command('approvals', '--history')}")
+    if listing.policy.outage:
+        notes.append(f"warning: this list may be out of date: {listing.policy.outage}")
     if listing.policy.why_unknown:
         notes.append(f"the site's policy is unknown: {listing.policy.why_unknown}")
     elif listing.policy.spec is None:
@@ -131,14 +148,17 @@ def _print_notes(listing: _Listing, place: Place, *, everything: bool) -> None:
 
 def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     """Print one job, and the commands that decide on exactly this version."""
-    if terms := find_study(place, name):
-        _show_study(place, terms, output)
+    if name.startswith(ID_PREFIX) and (study := place.run(partial(_read_study, name=name))):
+        _show_study(place, study, output)
         return
-    record, found = place.run(partial(_read_job_or_record, name=name))
+    record, found, has_sent = place.run(partial(_read_job_or_record, name=name))
     if output == "json":
-        print_json(to_document(found) | ({"record": record.model_dump(mode="json")} if record else {}))
+        document = to_document(found) | {"sent": has_sent and to_document(has_sent)}
+        print_json(document | ({"record": record.model_dump(mode="json")} if record else {}))
         return
     print_review(found, is_full=is_full, err=False)
+    if has_sent is not None:
+        _print_sent(place, has_sent, "--job", found.job.partition("/")[2])
     if record is not None:
         say(f"\nThis is the site's record of {record.time:%Y-%m-%d %H:%M} UTC, under the policy of that time.")
         say(describe_decision(record))
@@ -148,11 +168,13 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     if answers.can_approve(found.state):
         lifting = ["--lift-denial"] if found.state.is_denied else []
         commands.append(f"To approve: {place.write_command('approve', *decided_on, *lifting)}")
-    if answers.needs_denial(found.state) and not found.state.has_ended:
+    if answers.can_deny(found.state):
         commands.append(f"To deny:    {place.write_command('deny', *decided_on)} --reason TEXT")
     if found.study_approval is not None:
         commands = ["Only this job:", *commands, ""] if commands else []
         commands += _list_study_commands(place, found.job, found.study_approval)
+    if found.last_study and (found.study_approval is None or found.proposal):
+        commands.append(f"For its study's last approval: {place.write_command('approvals', found.last_study)}")
     if commands:
         say("\n".join(["", *commands]))
 
@@ -161,18 +183,50 @@ def find_study(place: Place, name: str) -> Terms | None:
     """Return the study approval with this ID. A job that is named like one stays addressable as NAMESPACE/NAME."""
 
     async def read(site: Site) -> Terms | None:
-        approval = (await site.read_studies()).find(name)
-        return describe(approval, (await site.get_policy()).spec, site.read_time()) if approval else None
+        register = await site.read_studies()
+        approvals = [each for each in register.approvals if each.id == name]
+        return next(iter(describe_all(approvals, register, (await site.get_policy()).spec, site.read_time())), None)
 
     return place.run(read) if name.startswith(ID_PREFIX) else None
 
 
-def _show_study(place: Place, terms: Terms, output: Output) -> None:
+async def _read_study(site: Site, *, name: str) -> _Study | None:
+    register = await site.read_studies()
+    approval = await records.find_study(site, register, name)
+    if approval is None:
+        return None
+    policy = await site.get_policy()
+    now = site.read_time()
+    described = describe_all([approval], register, policy.spec, now)
+    if not described:
+        return None
+    jobs = approval.select_jobs([job async for job in site.list_jobs()])
+    running = [job.job for job in register.list_stopping(jobs, now)]
+    has_sent = sent.sum_for_study(await records.read_logs(site), approval, jobs, now)
+    return _Study(described[0], has_sent, running, policy.outage)
+
+
+def _show_study(place: Place, study: _Study, output: Output) -> None:
+    terms = study.terms
     if output == "json":
-        print_json(to_document(terms))
-        return
-    print_terms(terms, err=False)
-    say("\n".join(["", *_list_study_commands(place, terms.id, terms)]))
+        print_json(to_document(terms) | {"sent": to_document(study.sent), "mayStillRun": study.running})
+    else:
+        print_terms(terms, err=False)
+        _print_sent(place, study.sent, "--study", terms.id)
+        say("\n".join(["", *_list_study_commands(place, terms.id, terms)]))
+    if study.running:
+        say(_warn_of_running(study.running), err=True)
+    if study.outage:
+        say(f"warning: this may be out of date: {study.outage}", err=True)
+
+
+def _print_sent(place: Place, has_sent: Sent, *selection: str) -> None:
+    """Print what has left the site. selection: the options with which `audit show` lists it."""
+    page = Page(_measure_columns(), is_full=True)
+    add_sent(page, has_sent)
+    clients = ["--clients"] if has_sent.total is None else []
+    command = place.write_command("audit", "show", *selection, *clients)
+    say("\n".join(["", *page.lines, "", f"For each transfer: {command}"]))
 
 
 def _list_study_commands(place: Place, job: str, terms: Terms) -> list[str]:
@@ -192,32 +246,55 @@ def print_terms(terms: Terms, *, err: bool) -> None:
     say("\n".join(page.lines), err=err)
 
 
-async def _read_job_or_record(site: Site, *, name: str) -> tuple[Record | None, Review]:
-    """Return the description of a job at the site, or else of the last record with this name."""
+async def _read_job_or_record(site: Site, *, name: str) -> tuple[Record | None, Review, Sent | None]:
+    """Return the description of a job at the site, or else of the last record with this name, and what it has sent."""
     is_present = any([is_named(job, name) async for job in site.list_jobs()])
     for record in () if is_present else (await site.read_history()).records:
-        if name in (record.name, record.site_job, record.job, record.job.partition("/")[2]):
+        if record.study is None and name in (record.name, record.site_job, record.job, record.job.partition("/")[2]):
             try:
-                return record, await records.review_record(site, record)
+                found = await records.review_record(site, record)
             except UnreadableError as e:
                 raise ClusterError(str(e)) from None
-    _, found = await read_review(site, name=name)
-    return None, found
+            return record, found, sent.sum_for_record(await records.read_logs(site), record)
+    job, found = await read_review(site, name=name)
+    if not job.has_started:
+        return None, found, None
+    logs = await records.read_logs(site)
+    return None, found, sent.sum_for_job(logs, job, await site.read_studies(), site.read_time())
 
 
 def show_history(place: Place, search: str, output: Output) -> None:
     """Print the site's decisions that contain a text, the newest first."""
-    history = place.run(_read_history)
+    history, notes = place.run(partial(_read_decisions, search=search))
     found = [each for each in history.records if each.matches(search)]
     if output == "json":
-        print_json({"records": [each.model_dump(mode="json") for each in found], "gaps": history.gaps})
+        of_jobs = [each.model_dump(mode="json") for each in found if not each.study]
+        of_studies = [each.model_dump(mode="json") for each in found if each.study]
+        print_json({"records": of_jobs, "studies": of_studies, "gaps": history.gaps})
     elif found:
         say(render_history(found))
         say(f"\nshow one with: {place.write_command('approvals', 'RECORD', '--full')}", err=True)
     else:
         say("no decision matches" if search else "the site has not decided on any job", err=True)
-    for gap in history.gaps:
-        say(gap, err=True)
+    for note in (*notes, *history.gaps):
+        say(note, err=True)
+
+
+async def _read_decisions(site: Site, *, search: str) -> tuple[History, list[str]]:
+    """Return the site's decisions, and notes on the matching jobs whose state no record tells."""
+    register = await site.read_studies()
+    history = add_studies(await _read_history(site), register, site.read_time())
+    jobs = [job async for job in site.list_jobs() if job.mentions(search)]
+    notes = []
+    if waiting := [job.job for job in jobs if job.is_undecided]:
+        notes.append(f"these jobs wait for a decision: {names_text(waiting)}")
+    if running := register.list_stopping(jobs, site.read_time()):
+        notes.append(_warn_of_running([job.job for job in running]))
+    return history, notes
+
+
+def _warn_of_running(jobs: list[str]) -> str:
+    return f"warning: these jobs are no longer allowed, but may still run: {names_text(jobs)}"
 
 
 async def _read_history(site: Site) -> History:

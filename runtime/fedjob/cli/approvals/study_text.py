@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from ...base.text.formatting import plural
 from ...trust.approvals.proposal import Terms
 from .page import Page
@@ -15,7 +17,12 @@ def add_terms(page: Page, terms: Terms) -> None:
     else:
         page.add_heading(f"{terms.state} study {terms.id}")
         page.add_row("Title", page.format_value(terms.title))
-        page.add_row("Approved by", page.format_value(terms.by) if terms.by else "an unnamed person")
+        if terms.ethics_reference:
+            page.add_row("Ethics", page.format_value(terms.ethics_reference))
+        page.add_row("Approved by", _name_decision(page, terms.by, terms.time))
+        if end := terms.withdrawal:
+            page.add_row("Withdrawn by", _name_decision(page, end.by, end.time))
+            page.add_row("Reason", page.format_value(end.reason))
         page.add_row("Jobs", f"{terms.used_jobs} of {terms.max_jobs} used")
     page.add_row("Ends", f"{terms.until:%Y-%m-%d %H:%M} UTC")
     page.add_rows("May vary", [f"{each.field}: {each.allowed}" for each in terms.ranges] or ["no setting"])
@@ -27,3 +34,8 @@ def add_terms(page: Page, terms: Terms) -> None:
         page.add_rows("Baselines", ["any of the jobs may train on this site's data alone; then:", *differences])
     if terms.earlier:
         page.add_row("EARLIER", f"the last approval of this study {terms.earlier}")
+
+
+def _name_decision(page: Page, by: str | None, time: datetime) -> str:
+    person = page.format_value(by) if by else "an unnamed person"
+    return f"{person}, {time.astimezone(UTC):%Y-%m-%d %H:%M} UTC"

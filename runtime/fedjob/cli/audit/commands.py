@@ -80,6 +80,10 @@ def _time(text: str) -> str:
 
 
 JobFilter = Annotated[str | None, typer.Option(help="Only entries of the job with this name or UID.")]
+StudyFilter = Annotated[
+    str | None,
+    typer.Option(metavar="TEXT", help="Only entries of studies whose title or ethics reference contains this text."),
+]
 SiteFilter = Annotated[str | None, typer.Option(help="Only entries of this site.")]
 EventFilter = Annotated[list[str] | None, typer.Option(help="Only this event, such as decision. Repeatable.")]
 Since = Annotated[
@@ -111,6 +115,7 @@ class Sources(Protocol):
 def show(
     paths: Paths = None,
     job: JobFilter = None,
+    study: StudyFilter = None,
     site: SiteFilter = None,
     event: EventFilter = None,
     since: Since = None,
@@ -130,21 +135,30 @@ def show(
     Example: `fedjob audit show -n hospital-a --job digits --clients`
     """
     sources = _Sources(paths or [], clients, no_archive, image, namespace, context, kubeconfig)
-    run_show(sources, output, job=job, site=site, event=event, since=since)
+    run_show(sources, output, job=job, study=study, site=site, event=event, since=since)
 
 
 def run_show(
-    sources: Sources, output: Output, *, job: str | None, site: str | None, event: list[str] | None, since: str | None
+    sources: Sources,
+    output: Output,
+    *,
+    job: str | None,
+    study: str | None,
+    site: str | None,
+    event: list[str] | None,
+    since: str | None,
 ) -> None:
     """Carry out `audit show` at any kind of site."""
     from ...trust.audit import verification
     from ...trust.audit.chain import is_of_job
+    from ...trust.audit.search import select_study
     from . import views
 
     logs = sources.read()
+    of_study = logs.entries() if study is None else select_study(list(logs.entries()), study)
     entries = [
         entry
-        for entry in logs.entries()
+        for entry in of_study
         if (job is None or is_of_job(entry, job))
         and site in (None, views.site_of(entry))
         and (not event or entry.event in event)

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import shlex
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
-from ...api.v1alpha1.names import CONFIG_MAP, JOB, SITE_JOB, SITE_POLICY, Kind
+from ...api.v1alpha1.names import (
+    CONFIG_MAP,
+    JOB,
+    LAST_COUNTS_ANNOTATION,
+    LEASE,
+    OPERATOR_LEASE,
+    SITE_JOB,
+    SITE_POLICY,
+    Kind,
+)
 from ...api.v1alpha1.policy import POLICY_NAME
 from ...base.program import program
 from ...base.text.formatting import names_text
@@ -16,6 +27,7 @@ from ...trust.approvals import history
 from ...trust.approvals import register as studies
 from ...trust.approvals.answers import Patch
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, read_policy
+from ...trust.audit.logs import Logs
 from ..errors import ApiFailure, ClusterError, Unreachable
 
 if TYPE_CHECKING:  # imported late, so that a missing package is reported on connecting
@@ -30,6 +42,7 @@ class ClusterSite:
     """Implements `Site`."""
 
     cluster: Connection
+    reads_all_logs = False
 
     @property
     def where(self) -> str:
@@ -104,18 +117,41 @@ class ClusterSite:
             if not token:
                 return
 
+    async def read_audit_logs(self) -> Logs:
+        """See `Site.read_audit_logs`."""
+        from .audit_logs import read_operator
+
+        logs = Logs()
+        await read_operator(logs, self.cluster)
+        return logs
+
     async def get_policy(self) -> StoredPolicy:
         """See `Site.get_policy`."""
         namespace = self.cluster.namespace
         path = SITE_POLICY.path(namespace, POLICY_NAME)
         try:
-            return read_policy(await self.cluster.get(path, f"get the SitePolicy of namespace {namespace}"))
+            raw = await self.cluster.get(path, f"get the SitePolicy of namespace {namespace}")
         except ApiFailure as e:
             if e.status == 404:
                 return StoredPolicy()
             if e.status == 403:
                 return StoredPolicy(why_unknown="you may not read the SitePolicy (get sitepolicies.fedjob.dev)")
             raise
+        return replace(read_policy(raw), outage=await self._find_outage(raw))
+
+    async def _find_outage(self, policy: Raw) -> str | None:
+        """Return `StoredPolicy.outage`, by the Lease of the site's operator."""
+        from ..status import operator_health
+
+        reported = (policy.get("status") or {}).get("operatorNamespace")
+        namespace = reported or self.cluster.namespace
+        outage = f"the site's operator is not running; see: kubectl -n {namespace} get pods"
+        try:
+            lease = await self.cluster.get(LEASE.path(namespace, OPERATOR_LEASE), "get the operator's Lease")
+        except ApiFailure as e:
+            return outage if e.status == 404 and reported else None
+        is_held = lease["spec"].get("holderIdentity") and not operator_health.lapsed(lease, self.cluster.now())
+        return "" if is_held else outage
 
     async def require_site(self, policy: StoredPolicy) -> None:
         """See `Site.require_site`."""
@@ -155,13 +191,22 @@ class ClusterSite:
 
     async def stop_script(self, job: StoredJob) -> str:
         """See `Site.stop_script`. An approver's role need not allow it."""
+        from . import last_counts
+
         namespace = self.cluster.namespace
         selector = ",".join(f"{label}={value}" for label, value in job.client_labels.items())
         query = [("labelSelector", selector), ("propagationPolicy", "Background")]
+        pods = await last_counts.list_pods(self.cluster, selector)
         try:
             await self.cluster.call("DELETE", JOB.path(namespace), f"delete the job's pods {self.where}", query=query)
         except (ApiFailure, ClusterError):
             return f"start the site's operator, or run: kubectl -n {namespace} delete jobs -l {shlex.quote(selector)}"
+        # The operator would find the pods gone, and with them their last reports.
+        with contextlib.suppress(ApiFailure, ClusterError):
+            if pods and (last := await last_counts.await_reports(self.cluster, selector, pods)):
+                counts = json.dumps(last.at_least(job.counts).counts())
+                patch = {"metadata": {"annotations": {LAST_COUNTS_ANNOTATION: counts}}}
+                await self._patch(SITE_JOB, job.name, patch, f"note the counts of the SiteJob {job.name} {self.where}")
         return ""
 
     async def look_up_user(self) -> str | None:

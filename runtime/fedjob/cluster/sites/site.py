@@ -8,10 +8,11 @@ from datetime import datetime
 from typing import Final, Protocol, TypeVar
 
 from ...base.text.formatting import names_text
-from ...trust.approvals.answers import Patch
+from ...trust.approvals.answers import Patch, add_time
 from ...trust.approvals.history import History
 from ...trust.approvals.register import Register
 from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_named
+from ...trust.audit.logs import Logs
 from ..errors import EXIT_USAGE, ClusterError
 
 _Result = TypeVar("_Result")
@@ -21,6 +22,10 @@ _POLL_SECONDS: Final = 0.25
 
 class Site(Protocol):
     """The store of one site. Its methods raise ClusterError, and on a cluster ApiFailure."""
+
+    @property
+    def reads_all_logs(self) -> bool:
+        """Whether `read_audit_logs` includes the archive and the logs of all clients."""
 
     @property
     def where(self) -> str:
@@ -47,8 +52,11 @@ class Site(Protocol):
     async def write_studies(self, register: Register) -> bool:
         """Store that register; return False if it has changed since it was read."""
 
+    async def read_audit_logs(self) -> Logs:
+        """Return the audit logs that can be read without starting a pod."""
+
     async def get_policy(self) -> StoredPolicy:
-        """Return the site's policy, which is unknown if the user may not read it."""
+        """Return the site's policy, which is unknown if the user may not read it, and any outage of its operator."""
 
     async def require_site(self, policy: StoredPolicy) -> None:
         """Raise ClusterError if a store without SiteJobs is not that of a site either."""
@@ -136,7 +144,7 @@ async def record(
         patch = build_patch(current)
         if patch is None:
             return current, False
-        if (patched := await site.patch(current, patch)) is not None:
+        if (patched := await site.patch(current, add_time(patch, site.read_time()))) is not None:
             return patched, True
     raise ClusterError(f"{job.job} keeps changing, so nothing was decided; try again, or suspend the site")
 
@@ -168,7 +176,5 @@ async def enforce_denial(site: Site, job: StoredJob) -> str | None:
 
     Returns None if that is not necessary, else the result of `Site.stop_script`.
     """
-    decided = job.spec.approval
-    is_denied = decided is not None and decided.decision == "Denied"
-    may_run = job.condition("Accepted").get("status") == "True"
-    return await site.stop_script(job) if is_denied and may_run and not job.is_judged else None
+    must_stop = job.has_open_denial and job.may_run and not job.is_stopping
+    return await site.stop_script(job) if must_stop else None

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from typing import Final
 
-from ...trust.approvals import answers
+from ...trust.approvals import answers, scope
 from ...trust.approvals.proposal import NoProposalError, find_terms, propose
-from ...trust.approvals.register import Register, StudyApproval, Withdrawal
+from ...trust.approvals.register import Register, StudyApproval, Withdrawal, reduce
 from ...trust.approvals.review import summarize
+from ...trust.approvals.state import read_decision
 from ...trust.approvals.stored import StoredJob
 from ..errors import ApiFailure, ClusterError
 from .site import Site, record, reread_job
@@ -22,7 +24,7 @@ _BUSY: Final = "the site's studies keep changing, so nothing was decided; try ag
 
 
 async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> StudyApproval:
-    """Approve the study that a job stands for. digest: of the proposal that was shown. Raises JobChangedError."""
+    """Approve the study that a job stands for. digest: of the proposal that was shown. Raises AnswerError."""
     policy = await site.get_policy()
     for _ in range(_TRIES):
         current = await reread_job(site, job)
@@ -32,7 +34,7 @@ async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> St
         except NoProposalError:
             proposal = None
         if proposal is None or proposal.digest != digest:
-            raise answers.JobChangedError
+            raise _explain_change(job, current, register, site.read_time())
         approval = proposal.approval.model_copy(update={"by": answers.shorten_name(by)})
         extended = register.add(approval)
         if extended is not None and await site.write_studies(extended):
@@ -41,7 +43,7 @@ async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> St
 
 
 async def deny(site: Site, job: StoredJob, digest: str, by: str | None, reason: str) -> list[StoredJob]:
-    """Deny all waiting jobs of the study that a job stands for, and return them. Raises JobChangedError."""
+    """Deny all waiting jobs of the study that a job stands for, and return them. Raises AnswerError."""
     policy = await site.get_policy()
     jobs = {each.name: each async for each in site.list_jobs() if each.has_scope}
     register = await site.read_studies()
@@ -50,9 +52,29 @@ async def deny(site: Site, job: StoredJob, digest: str, by: str | None, reason: 
     except NoProposalError:
         terms = None
     if terms is None or terms.digest != digest:
-        raise answers.JobChangedError
+        raise _explain_change(job, jobs.get(job.name), register, site.read_time())
 
     return await _deny_each(site, [jobs[name] for name in terms.waiting if name in jobs], by, reason)
+
+
+def _explain_change(
+    shown: StoredJob, current: StoredJob | None, register: Register, now: datetime
+) -> answers.AnswerError:
+    """Return why a job no longer stands for the proposal that was shown."""
+    if current is None or current.digest != shown.digest:
+        return answers.JobChangedError()
+    decided = read_decision(current)
+    if decided is not None and decided.is_current and not current.study_approval:
+        return answers.AlreadyDecidedError(answers.explain_earlier(decided))
+    versions = register.list_for(current)
+    if not versions:
+        return answers.JobChangedError()
+    last = versions[-1]
+    if last.withdrawal is not None:
+        return answers.AlreadyDecidedError(f"the study's approval {last.explain_closure(now)}")
+    if last.find_state(now) == "Approved" and last.spec and scope.covers(last.spec, reduce(current.spec)):
+        return answers.AlreadyDecidedError(f"the study was approved by {last.by or 'a person'}")
+    return answers.JobChangedError()
 
 
 async def _deny_each(site: Site, jobs: Sequence[StoredJob], by: str | None, reason: str) -> list[StoredJob]:
@@ -103,16 +125,16 @@ async def await_withdrawal(site: Site, seconds: float) -> list[StoredJob]:
     register = await site.read_studies()
 
     def must_stop(job: StoredJob) -> bool:
-        is_accepted = job.condition("Accepted").get("status") == "True" and not job.is_remote
-        return is_accepted and register.is_withdrawn(job) and register.has_revoked(job, site.read_time())
+        return not job.is_remote and register.is_withdrawn(job) and register.must_stop(job, site.read_time())
 
     return await _await_jobs(site, must_stop, lambda jobs: not jobs, seconds)
 
 
 async def enforce_withdrawal(site: Site) -> str | None:
     """Stop the scripts of withdrawn studies unless the operator does. Returns as `enforce_denial` does."""
-    accepted = await await_withdrawal(site, OPERATOR_SECONDS)
-    remedies = [await site.stop_script(job) for job in accepted]
+    is_down = bool((await site.get_policy()).outage)
+    accepted = await await_withdrawal(site, 0 if is_down else OPERATOR_SECONDS)
+    remedies = await asyncio.gather(*map(site.stop_script, accepted))
     return "; and ".join(filter(None, remedies)) if accepted else None
 
 
@@ -123,11 +145,7 @@ async def _await_jobs(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
-        jobs = [job async for job in site.list_jobs() if is_wanted(job) and not _is_at_rest(job)]
+        jobs = [job async for job in site.list_jobs() if is_wanted(job) and job.may_run]
         if is_done(jobs) or loop.time() >= deadline:
             return jobs
         await asyncio.sleep(_POLL_SECONDS)
-
-
-def _is_at_rest(job: StoredJob) -> bool:
-    return job.has_ended and job.condition("Running").get("status") != "True"

@@ -6,14 +6,15 @@ has changed since; the caller then reads the SiteJob again, and asks for a new p
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any, Literal
 
 from ...api.limits import DENIAL_REASON
-from ...api.v1alpha1.names import DENIAL_REASON_ANNOTATION, REVIEWED_ANNOTATION
+from ...api.v1alpha1.names import DECIDED_ANNOTATION, DENIAL_REASON_ANNOTATION, REVIEWED_ANNOTATION
 from ...api.v1alpha1.site_job import Approval
 from ...base.text.sanitize import cut, one_line
 from .changes import encode_copy
-from .state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, State
+from .state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State
 from .stored import StoredJob
 
 Patch = dict[str, Any]
@@ -27,6 +28,10 @@ class AnswerError(Exception):
 
 class JobChangedError(AnswerError):
     """The job's digest is not the one that the person has seen."""
+
+
+class AlreadyDecidedError(AnswerError):
+    """Another decision has overtaken the one that the person was offered. The message says which, and by whom."""
 
 
 class JobEndedError(AnswerError):
@@ -82,6 +87,11 @@ def needs_denial(state: State) -> bool:
     return decided is None or decided.decision != "Denied" or not decided.is_current
 
 
+def can_deny(state: State) -> bool:
+    """Return whether to offer a denial: the job has not ended, or a resume would start it without a question."""
+    return needs_denial(state) and (not state.has_ended or state.reason == ACCEPTED)
+
+
 def approve(job: StoredJob, state: State, digest: str, by: str | None, *, lifts_denial: bool) -> Patch | None:
     """Return the patch that approves the assignment with this digest; None if it is approved or needs no approval.
 
@@ -106,6 +116,18 @@ def deny(job: StoredJob, state: State, digest: str, by: str | None, reason: str)
     if not needs_denial(state):
         return None
     return _build_patch(job, "Denied", by, reason)
+
+
+def add_time(patch: Patch, now: datetime) -> Patch:
+    """Return the patch of a decision with its time, which an operator that is down could not tell."""
+    annotations = {**patch["metadata"]["annotations"], DECIDED_ANNOTATION: now.isoformat(timespec="milliseconds")}
+    return {**patch, "metadata": {**patch["metadata"], "annotations": annotations}}
+
+
+def explain_earlier(decided: Decided) -> str:
+    """Return who has decided on a job, and why."""
+    reason = f"; reason: {decided.reason}" if decided.reason else ""
+    return f"the job was {decided.decision.lower()} by {decided.by or 'a person'}{reason}"
 
 
 def check_reason(reason: str) -> None:

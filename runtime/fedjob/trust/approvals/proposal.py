@@ -48,6 +48,15 @@ class Range:
 
 
 @dataclass(frozen=True)
+class Withdrawn:
+    """The withdrawal of an approval."""
+
+    time: datetime
+    by: str | None
+    reason: str
+
+
+@dataclass(frozen=True)
 class Terms:
     """The approval of a study, for people.
 
@@ -57,9 +66,12 @@ class Terms:
     """
 
     id: str
-    state: State | Literal["Proposed"]
+    state: State | Literal["Proposed", "Lost"]
     title: str
+    ethics_reference: str | None
     by: str | None
+    time: datetime
+    withdrawal: Withdrawn | None
     until: datetime
     max_jobs: int
     used_jobs: int
@@ -161,10 +173,19 @@ def find_terms(
     )
 
 
-def list_in_force(register: Register, policy: PolicySpec | None, now: datetime) -> list[Terms]:
-    """Return the approvals that have neither expired nor been withdrawn, the newest first."""
-    in_force = (each for each in reversed(register.approvals) if each.find_state(now) == "Approved")
-    return [terms for each in in_force if (terms := describe(each, policy, now))]
+def describe_all(
+    approvals: Sequence[StudyApproval], register: Register, policy: PolicySpec | None, now: datetime
+) -> list[Terms]:
+    """Return the terms of the approvals that this release can read, the newest first.
+
+    An approval that has not ended is Lost if only the history has it.
+    """
+    found = []
+    for approval in sorted(approvals, key=lambda each: each.time):
+        if terms := describe(approval, policy, now):
+            is_lost = terms.state == "Approved" and register.find(approval.id) is None
+            found.append(replace(terms, state="Lost") if is_lost else terms)
+    return found[::-1]
 
 
 def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) -> Terms | None:
@@ -175,11 +196,15 @@ def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) 
     strongest = scope.find_strongest(spec)
     noise = spec.privacy.differential
     present = scope.read_values(spec)
+    end = approval.withdrawal
     return Terms(
         id=approval.id,
         state=approval.find_state(now),
         title=" ".join(approval.title.split()),
+        ethics_reference=" ".join(approval.description.get("ethicsReference", "").split()) or None,
         by=approval.by,
+        time=approval.time,
+        withdrawal=Withdrawn(end.time, end.by, end.reason) if end else None,
         until=approval.until,
         max_jobs=approval.max_jobs,
         used_jobs=len(approval.jobs),

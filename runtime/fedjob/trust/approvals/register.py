@@ -7,6 +7,7 @@ operator counts jobs. Each writes only over the version that it has read. A lost
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
@@ -18,6 +19,7 @@ from pydantic.alias_generators import to_camel
 from ...api import SiteJobSpec
 from ...api.limits import STUDY_APPROVALS
 from ...api.v1alpha1.names import CHILD_PREFIX
+from ..audit.search import contains
 from . import scope
 from .stored import Raw, StoredJob
 
@@ -81,15 +83,36 @@ class StudyApproval(_Stored):
         """When it has ended or will end, in whole seconds like the times of a SiteJob."""
         return (self.withdrawal.time if self.withdrawal else self.until).astimezone(UTC).replace(microsecond=0)
 
+    @property
+    def description(self) -> dict[str, str]:
+        """The study as its author describes it, with the field names of a SiteJob."""
+        return dict(self.template.get("study") or {})
+
+    def matches(self, search: str) -> bool:
+        """Return whether its study, its ID or its approver contains a search."""
+        study = self.description
+        return contains((self.title, study.get("purpose"), study.get("ethicsReference"), self.id, self.by), search)
+
     def is_of_study(self, title: str | None, team: str) -> bool:
         """Return whether it has this title and team. To a person, all such approvals and jobs are one study."""
         return title is not None and (self.title.split(), self.team) == (title.split(), team)
+
+    def select_jobs(self, jobs: Iterable[StoredJob]) -> list[StoredJob]:
+        """Return the site's own jobs of its study, however each was approved."""
+        own = (job for job in jobs if not job.is_remote)
+        return [job for job in own if self.is_of_study(job.study_title, job.raw["spec"]["job"]["namespace"])]
 
     def find_state(self, now: datetime) -> State:
         """Return whether the approval is in force."""
         if self.withdrawal is not None:
             return "Withdrawn"
         return "Approved" if now < self.until else "Expired"
+
+    def find_stop(self, now: datetime) -> datetime | None:
+        """Return the exact time of its withdrawal or its expiry, whichever came first; None while it is in force."""
+        if self.withdrawal is not None:
+            return min(self.withdrawal.time, self.until)
+        return self.until if self.until <= now else None
 
     def explain_closure(self, now: datetime) -> str:
         """Return why the approval takes no further job; "" if it does."""
@@ -133,6 +156,10 @@ class Register:
         team = job.raw["spec"]["job"]["namespace"]
         return [each for each in self.approvals if each.is_of_study(job.study_title, team)]
 
+    def find_in_force(self, job: StoredJob, now: datetime) -> str | None:
+        """Return the ID of the latest approval of a job's study that has not ended."""
+        return next((each.id for each in reversed(self.list_for(job)) if each.find_state(now) == "Approved"), None)
+
     def is_withdrawn(self, job: StoredJob) -> bool:
         """Return whether the last decision on a job's study is a withdrawal."""
         versions = self.list_for(job)
@@ -158,6 +185,16 @@ class Register:
         if (job.status.get("decidedBy") or {}).get("approved"):
             return self.find_end(job, now) is not None
         return self.is_withdrawn(job)
+
+    def must_stop(self, job: StoredJob, now: datetime) -> bool:
+        """Return whether a job may still run because the operator has not applied a decision on its study."""
+        is_accepted = job.condition("Accepted").get("status") == "True"
+        return is_accepted and job.may_run and not self.problem and self.has_revoked(job, now)
+
+    def list_stopping(self, jobs: Iterable[StoredJob], now: datetime) -> list[StoredJob]:
+        """Return the site's own jobs that may still run, although a person or an end date has stopped them."""
+        own = (job for job in jobs if not job.is_remote and job.may_run)
+        return [job for job in own if job.is_stopping or job.has_open_denial or self.must_stop(job, now)]
 
     def add(self, approval: StudyApproval) -> Register | None:
         """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""

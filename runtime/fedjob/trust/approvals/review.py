@@ -33,6 +33,7 @@ class Summary:
 
     site_job: the name of its SiteJob. job: NAMESPACE/NAME at the hub. digest: of the assignment that is described.
     cost: None if the job's data has no budget, or if that is unknown. why_policy_unknown: None if it was read.
+    outage: None unless the site's operator is known to be down.
     """
 
     site_job: str
@@ -49,6 +50,7 @@ class Summary:
     activity: Activity
     cost: Cost | None
     why_policy_unknown: str | None
+    outage: str | None
 
 
 @dataclass(frozen=True)
@@ -129,7 +131,8 @@ class Review(Summary):
     uncharged_jobs: others under the same budget, which `cost` does not include.
     precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
     study_approval: the one that covers the job, or that it stands for. why_single: why its scope offers none.
-    earlier: what became of its study's last approval, if the job waits.
+    earlier: what became of its study's last approval, if the job waits or must stop. last_study: that approval's ID.
+    study_in_force: the ID of an approval of its study that has not ended.
     outbound: of the study's strongest job if this one stands for a study.
     """
 
@@ -149,6 +152,8 @@ class Review(Summary):
     study_approval: Terms | None
     why_single: str
     earlier: str
+    last_study: str | None
+    study_in_force: str | None
     base: Base | None = None
 
     @property
@@ -158,9 +163,9 @@ class Review(Summary):
         return terms if terms and terms.digest else None
 
 
-def summarize(job: StoredJob, policy: StoredPolicy, now: datetime) -> Summary:
+def summarize(job: StoredJob, policy: StoredPolicy, now: datetime, register: Register | None = None) -> Summary:
     """Return the summary of a job. Raises UnreadableError."""
-    return _summarize(job, policy, decide_without_person(job, policy.spec, now), now)
+    return _summarize(job, policy, decide_without_person(job, policy.spec, now), now, register)
 
 
 def review(
@@ -175,13 +180,14 @@ def review(
     spec = job.spec
     trainer = pin_image(spec).trainer if job.is_judged and job.study_approval else spec.trainer
     undecided = decide_without_person(job, policy.spec, now)
-    summary = _summarize(job, policy, undecided, now)
+    summary = _summarize(job, policy, undecided, now, register)
     try:
         terms, why_single = find_terms(job, others, policy.spec, register, now) if register else None, ""
     except NoProposalError as e:
         terms, why_single = None, str(e)
     is_proposed = terms is not None and terms.digest is not None
-    versions = register.list_for(job) if register and summary.state.is_waiting else []
+    versions = register.list_for(job) if register else []
+    is_undecided = summary.state.is_waiting or summary.state.is_revoked
     return Review(
         **vars(summary),
         rounds=spec.workflow.rounds,
@@ -199,12 +205,17 @@ def review(
         uncharged_jobs=find_uncharged(job, summary.cost.budget, others) if summary.cost else (),
         study_approval=terms,
         why_single=why_single,
-        earlier=describe_last(versions, now),
+        earlier=describe_last(versions, now) if is_undecided else "",
+        last_study=versions[-1].id if versions else None,
+        study_in_force=register.find_in_force(job, now) if register else None,
         base=_describe_base(spec, policy.spec),
     )
 
 
-def _summarize(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: datetime) -> Summary:
+def _summarize(
+    job: StoredJob, policy: StoredPolicy, undecided: Decision, now: datetime, register: Register | None
+) -> Summary:
+    is_revoked = register is not None and register.must_stop(job, now)
     return Summary(
         site_job=job.name,
         job=job.job,
@@ -216,10 +227,11 @@ def _summarize(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         workflow=job.spec.workflow.type,
         data_name=job.spec.data,
         submitter=identify_submitter(job, undecided),
-        state=read_state(job, policy, undecided, now),
+        state=read_state(job, policy, undecided, now, is_revoked=is_revoked),
         activity=read_activity(job),
         cost=read_cost(job, policy),
         why_policy_unknown=policy.why_unknown or None,
+        outage=policy.outage or None,
     )
 
 

@@ -37,6 +37,7 @@ class State:
     policy, which takes no account of spent budgets.
     reason_if_undecided, message_if_undecided: the forecast without any person's decision. rule: the one that matches.
     study_ended: the end of its study's approval, if the job waits since then.
+    may_run: see `StoredJob.may_run`. is_revoked: its study's approval has ended, which the operator has not applied.
     """
 
     reason: str
@@ -50,6 +51,14 @@ class State:
     is_stopping: bool
     has_ended: bool
     study_ended: datetime | None = None
+    may_run: bool = False
+    is_revoked: bool = False
+
+    @property
+    def must_stop(self) -> bool:
+        """Whether its script may be alive although it is no longer allowed."""
+        is_allowed = self.reason in (ACCEPTED, UNKNOWN) and not self.is_revoked
+        return self.is_stopping or (self.may_run and not is_allowed)
 
     @property
     def is_waiting(self) -> bool:
@@ -95,8 +104,10 @@ def decide_without_person(job: StoredJob, policy: PolicySpec | None, now: dateti
     return decide(policy, job.spec.model_copy(update={"approval": None}), now, created=job.created)
 
 
-def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: datetime) -> State:
-    """Return the verdict on a job. undecided: the result of `decide_without_person`."""
+def read_state(
+    job: StoredJob, policy: StoredPolicy, undecided: Decision, now: datetime, *, is_revoked: bool = False
+) -> State:
+    """Return the verdict on a job. undecided: the result of `decide_without_person`. is_revoked: see `State`."""
     accepted = job.condition("Accepted")
     is_confirmed = job.is_judged and bool(accepted)
     if is_confirmed:
@@ -117,6 +128,8 @@ def read_state(job: StoredJob, policy: StoredPolicy, undecided: Decision, now: d
         is_stopping=job.is_stopping,
         has_ended=job.has_ended,
         study_ended=job.study_ended,
+        may_run=job.may_run,
+        is_revoked=is_revoked,
     )
 
 
@@ -128,7 +141,7 @@ def read_activity(job: StoredJob) -> Activity:
         reason=running.get("reason", ""),
         outcome=finished["reason"] if has_finished else "",
         message=(finished if has_finished else running).get("message", ""),
-        rounds=(job.status.get("progress") or {}).get("rounds"),
+        rounds=job.counts.rounds if job.counts else None,
     )
 
 

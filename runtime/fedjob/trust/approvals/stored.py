@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -14,7 +14,9 @@ from ...api import PolicySpec, SiteJobSpec
 from ...api.v1alpha1.names import (
     ASSIGNMENT_ANNOTATION,
     COMPLETE_ANNOTATION,
+    DECIDED_ANNOTATION,
     ENDED_ANNOTATION,
+    LAST_COUNTS_ANNOTATION,
     REMOTE_LABEL,
     ROLE_LABEL,
     SITE_LABEL,
@@ -25,6 +27,8 @@ from ...api.v1alpha1.site_job import Approval
 from ...base.text.sanitize import one_line
 from ...jobfile.errors import dotted
 from ...jobfile.schema import as_written
+from ...telemetry import site_record
+from ..audit.search import contains
 from ..policy.approval import assignment_digest
 
 Raw = Mapping[str, Any]
@@ -51,6 +55,11 @@ class StoredJob:
         """The job's namespace at the hub and its name, as NAMESPACE/NAME."""
         job = self.raw["spec"]["job"]
         return f"{job['namespace']}/{job['name']}"
+
+    @property
+    def uid(self) -> str:
+        """The UID of the job at the hub."""
+        return str(self.raw["spec"]["job"]["uid"])
 
     @property
     def site(self) -> str:
@@ -148,6 +157,51 @@ class StoredJob:
         """Whether the site no longer accepts the job, but its script may not have ended yet."""
         return self.condition("Running").get("reason") == STOPPING
 
+    @property
+    def may_run(self) -> bool:
+        """Whether its script may be alive, by the operator's last report and whatever was decided since."""
+        is_at_rest = self.has_ended and self.condition("Running").get("status") != "True"
+        is_accepted = self.condition("Accepted").get("status") == "True"
+        return self.is_stopping or (is_accepted and not is_at_rest)
+
+    @property
+    def has_open_denial(self) -> bool:
+        """Whether a person has denied it, and the operator has not judged it since."""
+        return (self.raw["spec"].get("approval") or {}).get("decision") == "Denied" and not self.is_judged
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether it waits for a person at this site, by the operator's last report."""
+        is_open = not (self.has_ended or self.is_remote)
+        return is_open and self.condition("Accepted").get("reason", "NeedsApproval") == "NeedsApproval"
+
+    @property
+    def has_started(self) -> bool:
+        """Whether the operator has ever started its script."""
+        return bool(self.status.get("run"))
+
+    @property
+    def counts(self) -> site_record.SiteRecord | None:
+        """The highest totals that its client has reported to the operator, or to the person who stopped it."""
+        reported = site_record.of_dict(self.status.get("progress"))
+        rescued = site_record.of_json(self.annotation(LAST_COUNTS_ANNOTATION) or "")
+        return rescued.at_least(reported) if rescued else reported
+
+    @property
+    def denied_at(self) -> datetime | None:
+        """When a person has denied it; None if it is not denied, or if their tool has not noted the time."""
+        if (self.raw["spec"].get("approval") or {}).get("decision") != "Denied":
+            return None
+        try:
+            return datetime.fromisoformat(self.annotation(DECIDED_ANNOTATION) or "").astimezone(UTC)
+        except (ValueError, OverflowError):
+            return None
+
+    def mentions(self, search: str) -> bool:
+        """Return whether its name or its study contains a search."""
+        study = self.raw["spec"].get("study") or {}
+        return contains((self.job, study.get("title"), study.get("purpose"), study.get("ethicsReference")), search)
+
     def condition(self, kind: str) -> Raw:
         """Return a condition of the status, empty if it is missing."""
         return next((each for each in self.status.get("conditions") or () if each["type"] == kind), {})
@@ -162,13 +216,15 @@ class StoredJob:
 class StoredPolicy:
     """A site's policy. spec: None if the site has none, or if it is unknown. why_unknown: "" unless it is unknown.
 
-    folders: on a machine, the path that each claim stands for.
+    folders: on a machine, the path that each claim stands for. outage: for an administrator, if the site's operator
+    is down and so every status may be out of date; "" if it runs, None if that is unknown.
     """
 
     spec: PolicySpec | None = None
     status: Raw | None = None
     why_unknown: str = ""
     folders: Mapping[str, str] = field(default_factory=dict)
+    outage: str | None = None
 
 
 def read_policy(raw: Raw) -> StoredPolicy:
