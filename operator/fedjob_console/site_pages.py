@@ -268,10 +268,10 @@ class SitePages:
         except _InvalidReasonError as e:
             return await self._show_study(visit, str(e))
         site = self.source.site
-        is_recorded = await studies.withdraw(site, study, visit.person.name, reason)
+        result = await studies.withdraw(site, study, visit.person.name, reason)
         approval = (await site.read_studies()).find(study)
         first = approval.withdrawal if approval else None
-        if not is_recorded and first and not _is_repetition(visit, first.by, first.reason):
+        if not result.is_recorded and first and not _is_repetition(visit, first.by, first.reason):
             return await self._show_study(visit, overtaken=f"the study was withdrawn by {first.by or 'a person'}")
         return visit.redirect(f"inbox/studies/{study}")
 

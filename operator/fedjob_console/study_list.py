@@ -9,6 +9,7 @@ from datetime import datetime
 
 from fedjob.cluster.status import job_view
 from fedjob.cluster.status.job_view import Headline, Raw
+from fedjob.trust.audit.search import fold
 
 from .hub_wording import ENDED_STATES, describe_state
 from .wording import Standing
@@ -51,21 +52,17 @@ def create_row(raw: Raw) -> Row:
     job = job_view.summarize(raw)
     created = datetime.fromisoformat(raw["metadata"]["creationTimestamp"])
     described = (job.study.title, job.study.ethics_reference or "") if job.study else ()
-    words = _fold(" ".join((f"{job.namespace}/{job.name}", *described)))
+    words = fold(" ".join((f"{job.namespace}/{job.name}", *described)))
     sites = (raw.get("status") or {}).get("sites") or ()
     return Row(job, created, words, tuple(site["name"] for site in sites if site.get("withdrawn")))
 
 
 def group_into_studies(rows: Iterable[Row], search: str) -> list[Study]:
     """Return the studies with those of their jobs that match a search, in the order of each study's first job."""
-    wanted = _fold(search)
+    wanted = fold(search)
     grouped: dict[tuple[str, ...], list[Row]] = defaultdict(list)
     for row in sorted((each for each in rows if wanted in each.words), key=lambda each: each.order):
         job = row.job
-        key = ("study", *job.study.title.split()) if job.study else ("job", job.name)
+        key = ("study", fold(job.study.title)) if job.study else ("job", job.name)
         grouped[job.namespace, *key].append(row)
     return [Study(sorted(of_study, key=lambda each: each.job.name)) for of_study in grouped.values()]
-
-
-def _fold(text: str) -> str:
-    return " ".join(text.casefold().split())

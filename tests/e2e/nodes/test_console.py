@@ -30,7 +30,8 @@ from harness.machine.site import DATA, describe_job
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(1500)]
 NORTH, MACHINE, OTHER_TEAM = "hospital-north", "hospital-p", "team-b"
 APPROVER, LEAD, GUEST = "approver@hospital.example", "lead@university.example", "guest@hospital.example"
-USERS = {APPROVER: ["data-governance"], LEAD: ["cardiology"], GUEST: ["radiology"]}
+COLLEAGUE = "ethics@hospital.example"
+USERS = {APPROVER: ["data-governance"], COLLEAGUE: ["data-governance"], LEAD: ["cardiology"], GUEST: ["radiology"]}
 SCRIPT = Path(browsers.__file__).with_name("train.py").read_text()
 STUDY = {
     "title": "Predicting readmission after heart failure",
@@ -103,10 +104,11 @@ def install(helm, chart, namespace, values, folder, option):
 
 
 def describe_north(images):
+    repositories = IMAGE, images.pin("runtime").partition("@")[0]
     rule = {
         "name": "studies",
         "from": {"issuers": ["university"]},
-        "images": [{"repository": IMAGE.rpartition(":")[0]}],
+        "images": [{"repository": each.rpartition(":")[0]} for each in repositories],
         "inlineCode": "Allow",
         "env": ["ROUND_SECONDS"],
         "data": ["cardiology", "genomes"],
@@ -139,13 +141,13 @@ def join_machine(site, folder, url, keycloak):
     site.join(console=console, policy={"rules": [rule], "limits": {"exchange": {"metrics": "Withhold"}}})
 
 
-def describe_study(name, sites, study, script=SCRIPT, **spec):
+def describe_study(name, sites, study, script=SCRIPT, image=IMAGE, **spec):
     """Return a job with a token for NORTH."""
     trainer = {"env": [{"name": "ROUND_SECONDS", "value": "4"}]} | spec.pop("trainer", {})
-    document = describe_job(name, IMAGE, script, sites, study=study, trainer=trainer, **spec)
+    document = describe_job(name, image, script, sites, study=study, trainer=trainer, **spec)
     [entry] = [each for each in document["spec"]["sites"] if each["name"] == NORTH]
     entry |= {"examples": 800} if "privacy" in spec else {}
-    nonce = tokens.nonce(preview_assignment(FederatedJob.model_validate(document), NORTH, TEAM, DEFAULT_HUB, IMAGE))
+    nonce = tokens.nonce(preview_assignment(FederatedJob.model_validate(document), NORTH, TEAM, DEFAULT_HUB, image))
     entry["token"] = KEY.token({"sub": LEAD, "aud": "fedjob", "exp": int(time.time()) + 3600, "nonce": nonce})
     return document
 
@@ -252,6 +254,63 @@ def test_in_a_browser_two_sites_approve_a_study_and_its_lead_watches_it_train(co
             assert read_approval(cluster, second)["decision"] == "Denied"
     assert browser.faults == []
     for page in (north, machine, hub):
+        page.context.close()
+
+
+def test_two_approvers_and_a_lead_follow_a_study_through_its_withdrawal_and_audit(consortium, consoles, images):
+    browser = consoles.browser
+    browser.faults.clear()
+    scope = {"maxJobs": 3, "vary": [{"field": "workflow.rounds", "values": ["3", "500"]}]}
+    study = {**STUDY, "title": "Length of stay", "ethicsReference": "EC 2027-009", "scope": scope}
+    sites, reason = {NORTH: "cardiology", IN_CLUSTER: None}, "The committee has ended its approval."
+    short, long = (
+        describe_study(f"stay-{rounds}", sites, study, image=images.pin("runtime"), workflow={"rounds": rounds})
+        for rounds in (3, 500)
+    )
+    first, second = (browser.log_in(consoles.north, person) for person in (APPROVER, COLLEAGUE))
+    lead = browser.log_in(consoles.hub, LEAD)
+    with consortium.submit(short) as short_job, consortium.submit(long) as long_job:
+        for page in (first, second):
+            await_text(page, "a study with 2 waiting jobs")
+            click_link(page, "Review")
+        await_text(first, "in each of 500 rounds")
+        browser.inspect(first, "story-review")
+        first.get_by_role("button", name="Approve the study").click()
+        await_text(first, "2 of 3 used")
+        second.get_by_role("button", name="Approve the study").click()
+        await_text(second, f"the study was approved by {APPROVER}")
+        browser.inspect(second, "story-overtaken")
+
+        short_job.complete()
+        long_job.round_reached(2)
+        click_link(second, "Inbox")
+        second.locator("[aria-labelledby=studies] a").click()
+        second.fill("#reason", reason)
+        second.click("#withdraw")
+        await_text(second, f"Withdrawn by {COLLEAGUE}")
+        second.wait_for_selector(".title .state:text-is('Withdrawn')")
+        await_text(second, "Sent after that")
+        browser.inspect(second, "story-withdrawn")
+
+        lead.get_by_role("searchbox").fill("2027-009")
+        lead.get_by_role("button", name="Search").click()
+        await_text(lead, f"Approval withdrawn at {NORTH}")
+        lead.get_by_text("2 jobs").click()
+        browser.inspect(lead, "story-studies")
+        click_link(lead, "stay-500")
+        await_text(lead, f"withdrawn by {COLLEAGUE}; reason: {reason}")
+        browser.inspect(lead, "story-lead")
+
+        for tab, name in (("History", "history"), ("Audit log", "audit")):
+            click_link(first, tab)
+            first.get_by_role("searchbox").fill("2027-009")
+            with first.expect_navigation():
+                first.get_by_role("button", name="Search").click()
+            for text in (APPROVER, COLLEAGUE, reason):
+                assert text in first.locator("main").inner_text()
+            browser.inspect(first, f"story-{name}")
+    assert browser.faults == []
+    for page in (first, second, lead):
         page.context.close()
 
 

@@ -38,7 +38,7 @@ KINDS = {
     "other fold": describe("1"),
     "undeclared fold": describe("9"),
     "other code": describe(script="train(2)"),
-    "without a scope": describe(study={"title": "Folds\n"}),
+    "without a scope": describe(study={"title": "folds\n"}),
     "automatic": describe(workflow={"type": "Median", "rounds": 10}, study={"title": "Folds"}),
 }
 
@@ -81,7 +81,8 @@ class Site:
             return self.reconcile(name)
         accepted = {"type": "Accepted", **coverage.decision.verdict._asdict()}
         status = {"observedGeneration": job.raw["metadata"]["generation"], "conditions": [accepted]}
-        self.jobs[name] = {**job.raw, "status": merge(status, {"decidedBy": decided_by(coverage)})}
+        reported = {"decidedBy": decided_by(coverage), "withdrawal": coverage.withdrawal}
+        self.jobs[name] = {**job.raw, "status": merge(status, reported)}
         return accepted["status"] == "True" and not job.spec.suspend
 
     def approve(self, name):
@@ -165,13 +166,14 @@ class Story:
         elif step == "withdraw" and not all(each.withdrawal for each in site.register.approvals):
             site.withdraw()
             self.is_withdrawn = True
-            self.end_studies(self.studies)
+            self.end_study()
         elif step == "wait":
             site.tick(days=draw.choice([5, 20, 40]))
         elif step in ("end", "resume"):
             getattr(site, step)(name)
-        if expired := [each for each in self.studies if each[1] <= site.now]:
-            self.end_studies(expired)
+        self.studies, before = [each for each in self.studies if each[1] > site.now], self.studies
+        if before and not self.studies:
+            self.end_study()
         self.steps.append((step, name))
 
     def approve_study(self, name):
@@ -181,11 +183,10 @@ class Story:
         except proposal.NoProposalError:
             return
         self.studies.append((self.consents[name].kind == "other code", approval.until, set()))
-        self.is_withdrawn = False
 
-    def end_studies(self, ended):
-        """Note that some approvals have ended, and with them those of single jobs."""
-        self.studies = [each for each in self.studies if each not in ended]
+    def end_study(self):
+        """Note that all approvals of the study have ended, and with them those of single jobs."""
+        self.studies = []
         for consent in self.consents.values():
             consent.is_approved = False
 
@@ -277,14 +278,62 @@ def test_the_approval_in_the_operators_message_works_with_kubectl():
     assert site.reconcile("job")
 
 
-def test_a_job_that_arrives_after_the_end_needs_only_the_usual_approval():
+@pytest.mark.parametrize("is_withdrawn", [True, False])
+def test_a_program_can_approve_a_new_job_after_an_expiry_but_not_after_a_withdrawal(is_withdrawn):
     site = start("fold")
-    site.withdraw()
-    site.tick()
+    if is_withdrawn:
+        site.withdraw()
+    site.tick(days=31)
     site.submit("later", KINDS["fold"])
     assert not site.reconcile("later")
     site.patch("later", {"spec": {"approval": {"decision": "Approved", "digest": site.get("later").digest}}})
-    assert site.reconcile("later")
+    assert site.reconcile("later") != is_withdrawn
+
+
+def test_an_approval_that_was_prepared_before_a_withdrawal_does_not_undo_it():
+    site = start("fold")
+    site.withdraw()
+    site.reconcile("job")
+    with pytest.raises(answers.StudyEndedError):
+        answers.approve(site.get("job"), site.read_state("job"), site.get("job").digest, "bot", lifts_denial=False)
+
+
+def test_a_job_that_was_approved_after_a_withdrawal_can_be_paused():
+    site = start("fold")
+    site.withdraw()
+    for decide_on in (site.approve, site.deny, site.approve):
+        site.reconcile("job")
+        decide_on("job")
+    assert site.reconcile("job")
+
+
+def test_the_end_date_of_a_renewed_study_stops_only_the_jobs_that_it_has_counted():
+    site = start("without a scope")
+    site.reconcile("first")
+    site.deny("first")
+    site.reconcile("first")
+    site.approve("first")
+    site.tick(days=29)
+    site.submit("renewed", KINDS["other code"])
+    site.reconcile("renewed")
+    site.approve_study("renewed")
+    site.tick(days=2)
+    assert [site.reconcile(name) for name in ("first", "job", "renewed")] == [False, True, True]
+
+
+@pytest.mark.parametrize("change", ["title", "register", "approval of other jobs"])
+def test_an_automatic_job_stays_stopped_after_a_withdrawal(change):
+    site = start("automatic")
+    site.withdraw()
+    site.tick()
+    assert not (site.reconcile("job") or site.reconcile("first"))
+    if change == "title":
+        site.patch("job", {"spec": {"study": {"title": "Folds, again"}}})
+    elif change == "register":
+        site.register = Register(version="2")
+    else:
+        site.approve_study("first")
+    assert not site.reconcile("job")
 
 
 @pytest.mark.parametrize("is_withdrawn", [True, False])

@@ -50,12 +50,14 @@ def apply_approvals(seen: ObservedSite, spec: SiteJobSpec, decision: Decision, n
     # 2. A job that cannot start a script again keeps the verdict under which it ran.
     job = StoredJob(seen.site_job)
     is_over = (job.has_ended and spec.suspend) or script_run.has_finished(seen, spec.job.attempt)
-    if is_over and decision.verdict.reason == job.condition("Accepted").get("reason") == ACCEPTED:
-        return Coverage(decision, register.find(job.study_approval), job.status.get("decidedBy", {}).get("by"))
+    stays_accepted = decision.verdict.reason == job.condition("Accepted").get("reason") == ACCEPTED
+    former = register.find(job.study_approval)
+    if is_over and stays_accepted and (former or not job.study_approval):
+        return Coverage(decision, former, job.status.get("decidedBy", {}).get("by"))
 
     # 3. An Automatic rule needs no approval, unless a person has withdrawn the study.
     if rule.approval == "Automatic":
-        if not register.is_withdrawn(job):
+        if not register.needs_person(job):
             return Coverage(decision)
         rule = rule.model_copy(update={"approval": "Manual"})
         decision = replace(decision, rule=rule, verdict=word(rule, spec, seen.kept_approval))

@@ -72,7 +72,12 @@ Archive = Annotated[
         show_default=False,
     ),
 ]
-LiftDenial = Annotated[bool, typer.Option("--lift-denial", help="With --digest: approve the job even if it is denied.")]
+LiftDenial = Annotated[
+    bool,
+    typer.Option(
+        "--lift-denial", help="With --digest: approve the job even if it is denied, or its study is withdrawn."
+    ),
+]
 Reason = Annotated[
     str, typer.Option(metavar="TEXT", help="Why, for the job's author and the audit log.", show_default=False)
 ]

@@ -67,7 +67,8 @@ def approve(request: Request, *, lifts_denial: bool) -> int:
         how = "add --lift-denial" if request.digest else "run this command again"
         refuse(f"nothing was approved: {request.name} has been denied; to lift the denial, {how}", EXIT_CLUSTER)
     except answers.StudyEndedError:
-        refuse("nothing was approved: the study's approval has just ended; run this command again", EXIT_CLUSTER)
+        how = "add --lift-denial" if request.digest else "run this command again"
+        refuse(f"nothing was approved: the study's approval has ended; to approve the job anyway, {how}", EXIT_CLUSTER)
     except answers.AlreadyDecidedError as e:
         refuse(f"nothing was approved: {one_line(str(e), _MOST_MESSAGE_BYTES)}", EXIT_CLUSTER)
     except answers.JobChangedError:

@@ -75,14 +75,9 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
 
     async def work(site: Site) -> str:
         """Return why a script of the study may still run, "" if the operator reports none."""
-        is_recorded = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
-        done = (
-            f"withdrew {terms.id} and any other version of the study"
-            if is_recorded
-            else f"{terms.id} is already withdrawn, so your reason was not recorded"
-        )
-        text = f"{done}; its unfinished jobs wait for a new approval"
-        _report(request, text, decision="Withdrawn", study=terms.id, isRecorded=is_recorded)
+        result = await studies.withdraw(site, terms.id, await site.look_up_user(), reason)
+        text = _describe_withdrawal(terms.id, result)
+        _report(request, text, decision="Withdrawn", study=terms.id, isRecorded=result.is_recorded)
         remedy = await studies.enforce_withdrawal(site)
         if remedy:
             say(f"warning: the study's jobs may still run, and send results; to end them, {remedy}", err=True)
@@ -101,11 +96,20 @@ def withdraw(request: Request, terms: Terms, reason: str, *, asks: bool) -> int:
     return 0
 
 
+def _describe_withdrawal(study: str, result: studies.WithdrawalResult) -> str:
+    if result.denied:
+        return f"{study} was already withdrawn; denied the jobs that were approved since: {names_text(result.denied)}"
+    if not result.is_recorded:
+        return f"{study} is already withdrawn, so your reason was not recorded"
+    return f"withdrew {study} and any other version of the study; its unfinished jobs wait for a new approval"
+
+
 def explain_unfinished_stop(request: Request, jobs: list[str]) -> str:
     """Return the message for jobs whose pods have outlasted the command's wait."""
     return (
         f"the site's operator is still stopping {names_text(jobs)} after {seconds_text(request.timeout_seconds)}; "
-        "a node may be pulling an image or may not respond, so repeat this command to check again"
+        "a node may be pulling an image or may not respond, so check again with: "
+        f"{request.place.write_command('approvals', '--all')}"
     )
 
 

@@ -10,9 +10,10 @@ from typing import Any, Final
 
 from pydantic.alias_generators import to_camel
 
+from ...api import PolicySpec
 from ...base.text.formatting import plural, seconds_text
 from ...base.text.reveal import reveal
-from ...trust.approvals.extent import sum_epsilon
+from ...trust.approvals.extent import sum_charges
 from ...trust.approvals.history import Record
 from ...trust.approvals.proposal import Terms
 from ...trust.approvals.review import Summary
@@ -30,6 +31,7 @@ def render_list(
     now: datetime,
     groups: Mapping[str, Sequence[StoredJob]] | None = None,
     withdrawn: Collection[str] = (),
+    policy: PolicySpec | None = None,
 ) -> str:
     """Return a row for each job. The submitter comes last, where its text cannot pass for another column.
 
@@ -40,7 +42,7 @@ def render_list(
     for each in summaries:
         age = _format_age(max(int((now - each.created).total_seconds()), 0))
         group = (groups or {}).get(each.site_job, ())
-        what = [each.workflow, each.data_name or "-", _describe_cost(each, group)]
+        what = [each.workflow, each.data_name or "-", _describe_cost(each, group, policy)]
         kind = "withdrawn study" if each.site_job in withdrawn else "study"
         state = _name_state(each) + (f" ({kind}, {plural(len(group), 'job')})" if group else "")
         rows.append([each.job, each.site_job, each.site, state, age, *what, _name_submitter(each.submitter)])
@@ -101,10 +103,10 @@ def _name_state(summary: Summary) -> str:
     return word if state.is_confirmed else f"{word} (unconfirmed)"
 
 
-def _describe_cost(summary: Summary, group: Sequence[StoredJob]) -> str:
+def _describe_cost(summary: Summary, group: Sequence[StoredJob], policy: PolicySpec | None) -> str:
     if summary.cost is None:
         return "unknown" if summary.why_policy_unknown else "-"
-    if group and (total := sum_epsilon(group[0].spec)) is not None:
+    if group and (total := sum_charges(group[0].spec, policy)) is not None:
         return f"up to ε {shown(total)}"
     return "unknown" if summary.cost.epsilon is None else f"ε {shown(summary.cost.epsilon)}"
 

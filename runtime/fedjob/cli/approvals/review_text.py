@@ -345,8 +345,8 @@ def _add_cost(page: Page, review: Review) -> None:
     if not review.outbound.is_noised:
         page.add_row("This job", "unbounded, as it has no differential privacy")
         return
-    if review.proposal and review.proposal.epsilon is not None:
-        page.add_row("This study", f"at most ε {shown(review.proposal.epsilon)}; each job is charged when it starts")
+    if review.proposal and review.proposal.charge is not None:
+        page.add_row("This study", f"at most ε {shown(review.proposal.charge)}; each job is charged when it starts")
         return
     epsilon = "UNKNOWN" if cost.epsilon is None else f"ε {shown(cost.epsilon)}"
     if cost.is_charged:

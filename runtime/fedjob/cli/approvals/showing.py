@@ -78,7 +78,9 @@ def show_list(place: Place, output: Output, *, everything: bool) -> None:
     elif summaries or listing.studies:
         followers = {job.name for _, *others in listing.groups.values() for job in others}
         rows = [each for each in summaries if each.site_job not in followers]
-        tables = [render_list(rows, listing.now, listing.groups, listing.withdrawn)] if rows else []
+        tables = (
+            [render_list(rows, listing.now, listing.groups, listing.withdrawn, listing.policy.spec)] if rows else []
+        )
         tables += [render_studies(listing.studies)] if listing.studies else []
         say("\n\n".join(tables))
     _print_notes(listing, place, everything=everything)
@@ -166,7 +168,7 @@ def show_job(place: Place, name: str, output: Output, *, is_full: bool) -> None:
     decided_on = (found.job, "--digest", found.digest)
     commands = []
     if answers.can_approve(found.state):
-        lifting = ["--lift-denial"] if found.state.is_denied else []
+        lifting = ["--lift-denial"] if found.state.is_denied or found.state.is_withdrawn else []
         commands.append(f"To approve: {place.write_command('approve', *decided_on, *lifting)}")
     if answers.can_deny(found.state):
         commands.append(f"To deny:    {place.write_command('deny', *decided_on)} --reason TEXT")

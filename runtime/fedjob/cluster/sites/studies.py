@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
@@ -21,6 +22,14 @@ _TRIES: Final = 30  # the operator writes the register for each job that it coun
 _POLL_SECONDS: Final = 0.25
 OPERATOR_SECONDS: Final = 5.0  # within which a running operator applies a change of the register
 _BUSY: Final = "the site's studies keep changing, so nothing was decided; try again, or suspend the site"
+
+
+@dataclass(frozen=True)
+class WithdrawalResult:
+    """is_recorded: anything had to change. denied: the jobs that a repeated withdrawal has denied."""
+
+    is_recorded: bool
+    denied: tuple[str, ...] = ()
 
 
 async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> StudyApproval:
@@ -86,8 +95,8 @@ async def _deny_each(site: Site, jobs: Sequence[StoredJob], by: str | None, reas
     return [(await record(site, job, build_patch))[0] for job in jobs]
 
 
-async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) -> bool:
-    """End an approval and its other versions. Return whether anything had to change.
+async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) -> WithdrawalResult:
+    """End an approval and its other versions.
 
     If the study is withdrawn already, the jobs that were approved since are denied. Raises ClusterError.
     """
@@ -98,10 +107,11 @@ async def withdraw(site: Site, approval_id: str, by: str | None, reason: str) ->
             raise ClusterError(register.problem or f"no approved study {approval_id} at the site {site.where}")
         if all(each.withdrawal for each in register.list_versions(approval)):
             approved = [job async for job in site.list_jobs() if _is_approved_since(job, approval, register, site)]
-            return bool(await _deny_each(site, approved, by, reason))
+            denied = await _deny_each(site, approved, by, reason)
+            return WithdrawalResult(is_recorded=bool(denied), denied=tuple(job.job for job in denied))
         withdrawal = Withdrawal(time=site.read_time(), by=answers.shorten_name(by), reason=reason)
         if await site.write_studies(register.withdraw(approval, withdrawal)):
-            return True
+            return WithdrawalResult(is_recorded=True)
     raise ClusterError(_BUSY)
 
 
@@ -125,7 +135,8 @@ async def await_withdrawal(site: Site, seconds: float) -> list[StoredJob]:
     register = await site.read_studies()
 
     def must_stop(job: StoredJob) -> bool:
-        return not job.is_remote and register.is_withdrawn(job) and register.must_stop(job, site.read_time())
+        is_of_withdrawn_study = not job.is_remote and register.is_withdrawn(job)
+        return is_of_withdrawn_study and (job.has_open_denial or register.must_stop(job, site.read_time()))
 
     return await _await_jobs(site, must_stop, lambda jobs: not jobs, seconds)
 

@@ -43,7 +43,7 @@ class JobDeniedError(AnswerError):
 
 
 class StudyEndedError(AnswerError):
-    """The approval of the job's study has ended since the person has read the job."""
+    """The approval of the job's study has ended, and the person has not agreed to override that."""
 
 
 class JobRefusedError(AnswerError):
@@ -95,7 +95,7 @@ def can_deny(state: State) -> bool:
 def approve(job: StoredJob, state: State, digest: str, by: str | None, *, lifts_denial: bool) -> Patch | None:
     """Return the patch that approves the assignment with this digest; None if it is approved or needs no approval.
 
-    state: of `job`. by: the person's name. lifts_denial: the person knows that the job is denied. Raises AnswerError.
+    state: of `job`. by: the person's name. lifts_denial: the person knows of a denial or a withdrawal. Raises AnswerError.
     """
     if job.digest != digest:
         raise JobChangedError
@@ -103,6 +103,8 @@ def approve(job: StoredJob, state: State, digest: str, by: str | None, *, lifts_
         return None
     if state.is_denied and not lifts_denial:
         raise JobDeniedError
+    if state.is_withdrawn and not lifts_denial:
+        raise StudyEndedError
     return _build_patch(job, "Approved", by, reason=None)
 
 
@@ -148,7 +150,9 @@ def shorten_name(by: str | None) -> str | None:
 
 def _build_patch(job: StoredJob, decision: Literal["Approved", "Denied"], by: str | None, reason: str | None) -> Patch:
     """Return the patch for a decision. Its null values remove what an earlier decision has left."""
-    study_ended = (job.status.get("decidedBy") or {}).get("studyEnded") if decision == "Approved" else None
+    study_ended = job.spec.approval.after if job.spec.approval else None  # a pause does not revive an earlier end
+    if decision == "Approved":
+        study_ended = (job.status.get("decidedBy") or {}).get("studyEnded", study_ended)
     approval = Approval(decision=decision, digest=job.digest, by=shorten_name(by), after=study_ended)
     annotations = {DENIAL_REASON_ANNOTATION: reason, REVIEWED_ANNOTATION: encode_copy(job.spec)}
     return {

@@ -13,7 +13,7 @@ from typing import Final, Literal
 from ...api import PolicySpec, SiteJobSpec
 from ...api.v1alpha1.study import StudyScope, Variation
 from . import scope
-from .extent import describe_extent, sum_epsilon
+from .extent import describe_extent, sum_charges, sum_epsilon
 from .outbound import Statement, describe_outbound
 from .register import Register, State, StudyApproval, reduce
 from .state import NEEDS_APPROVAL, decide_without_person, identify_submitter
@@ -61,7 +61,8 @@ class Terms:
     """The approval of a study, for people.
 
     baseline: what differs about the outbound data of baselines; None without them. epsilon, delta: the greatest sums
-    over all jobs; None without differential privacy. rounds: the most of one job. statements: the most that the jobs
+    over all jobs; None without differential privacy. charge: the most that they take from a budget, if there is
+    one. rounds: the most of one job. statements: the most that the jobs
     can do, as sentences. For a proposal: digest, earlier, and the names of the SiteJobs that are waiting.
     """
 
@@ -80,6 +81,7 @@ class Terms:
     baseline: tuple[Statement, ...] | None
     epsilon: float | None
     delta: float | None
+    charge: float | None
     rounds: int
     statements: tuple[Statement, ...]
     digest: str | None = None
@@ -213,6 +215,7 @@ def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) 
         baseline=_describe_baseline(spec, policy),
         epsilon=sum_epsilon(spec),
         delta=approval.max_jobs * noise.delta if noise else None,
+        charge=sum_charges(spec, policy),
         rounds=strongest.workflow.rounds,
         statements=describe_extent(spec, policy),
     )

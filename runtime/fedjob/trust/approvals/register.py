@@ -19,9 +19,9 @@ from pydantic.alias_generators import to_camel
 from ...api import SiteJobSpec
 from ...api.limits import STUDY_APPROVALS
 from ...api.v1alpha1.names import CHILD_PREFIX
-from ..audit.search import contains
+from ..audit.search import contains, fold
 from . import scope
-from .stored import Raw, StoredJob
+from .stored import Raw, StoredJob, UnreadableError
 
 NAME: Final = f"{CHILD_PREFIX}studies"
 _DATA_KEY: Final = "studies.json"
@@ -95,7 +95,7 @@ class StudyApproval(_Stored):
 
     def is_of_study(self, title: str | None, team: str) -> bool:
         """Return whether it has this title and team. To a person, all such approvals and jobs are one study."""
-        return title is not None and (self.title.split(), self.team) == (title.split(), team)
+        return title is not None and (fold(self.title), self.team) == (fold(title), team)
 
     def select_jobs(self, jobs: Iterable[StoredJob]) -> list[StoredJob]:
         """Return the site's own jobs of its study, however each was approved."""
@@ -165,26 +165,42 @@ class Register:
         versions = self.list_for(job)
         return bool(versions and versions[-1].withdrawal)
 
-    def find_end(self, job: StoredJob, now: datetime) -> datetime | None:
-        """Return when an approval of a job's study last ended; None if the job has arrived or was approved since.
+    def needs_person(self, job: StoredJob) -> bool:
+        """Return whether a job needs an approval under any rule, because a person has once withdrawn its study."""
+        return job.study_ended is not None or any(each.withdrawal for each in self.list_for(job))
 
-        The job's status keeps an end that the register has dropped or lost.
+    def find_end(self, job: StoredJob, now: datetime) -> datetime | None:
+        """Return the last end of an approval that stops a job; None if the job's own approval names that end.
+
+        The job's status keeps an end that the register has dropped or lost, or that a new title would hide.
         """
-        ends = [each.end for each in self.list_for(job) if each.find_state(now) != "Approved"]
+        ended = (each for each in self.list_for(job) if each.find_state(now) != "Approved")
+        ends = [each.end for each in ended if self._reaches(each, job)]
         if job.study_ended is not None:
             ends.append(job.study_ended)
         if job.study_approval and self.find(job.study_approval) is None:
             ends.append(now.replace(microsecond=0))
         return max((end for end in ends if not job.is_approved_after(end)), default=None)
 
+    def _reaches(self, ended: StudyApproval, job: StoredJob) -> bool:
+        """Return whether the end of an approval concerns a job of its study."""
+        was_present = job.created <= ended.end
+        if ended.withdrawal is not None:
+            return was_present or self.is_withdrawn(job)
+        was_renewed = any(each.time <= ended.end < each.end for each in self.list_for(job))
+        return was_present and (not was_renewed or mark(job) in ended.jobs)
+
     def has_revoked(self, job: StoredJob, now: datetime) -> bool:
         """Return whether a job that the operator has accepted must stop because of a decision on its study."""
         if job.study_approval:
             approval = self.find(job.study_approval)
             return approval is None or approval.find_state(now) != "Approved"
-        if (job.status.get("decidedBy") or {}).get("approved"):
+        if not (job.status.get("decidedBy") or {}).get("approved"):
+            return self.needs_person(job)
+        try:
             return self.find_end(job, now) is not None
-        return self.is_withdrawn(job)
+        except UnreadableError:  # an approval has expired, and may have counted it
+            return True
 
     def must_stop(self, job: StoredJob, now: datetime) -> bool:
         """Return whether a job may still run because the operator has not applied a decision on its study."""
@@ -200,6 +216,7 @@ class Register:
         """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""
         approvals = [*self.approvals, approval]
         ended = [each for each in self.approvals if each.find_state(approval.time) != "Approved"]
+        ended.sort(key=lambda each: each.withdrawal is not None)  # a withdrawal still stops jobs, so it goes last
         while sum(map(_measure, approvals)) > STUDY_APPROVALS.value:
             if not ended:
                 return None

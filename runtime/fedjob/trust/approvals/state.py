@@ -36,7 +36,7 @@ class State:
     is_confirmed: the site's operator has given this verdict on the present spec. Otherwise it is a forecast from the
     policy, which takes no account of spent budgets.
     reason_if_undecided, message_if_undecided: the forecast without any person's decision. rule: the one that matches.
-    study_ended: the end of its study's approval, if the job waits since then.
+    study_ended: the end of its study's approval, if the job waits since then. is_withdrawn: a person has ended it.
     may_run: see `StoredJob.may_run`. is_revoked: its study's approval has ended, which the operator has not applied.
     """
 
@@ -51,6 +51,7 @@ class State:
     is_stopping: bool
     has_ended: bool
     study_ended: datetime | None = None
+    is_withdrawn: bool = False
     may_run: bool = False
     is_revoked: bool = False
 
@@ -128,6 +129,7 @@ def read_state(
         is_stopping=job.is_stopping,
         has_ended=job.has_ended,
         study_ended=job.study_ended,
+        is_withdrawn="withdrawal" in job.status,
         may_run=job.may_run,
         is_revoked=is_revoked,
     )

@@ -127,9 +127,7 @@ class StoredJob:
         return None if given and given.decision == "Approved" and has_lapsed else given
 
     def is_approved_after(self, end: datetime) -> bool:
-        """Return whether any approval of the job itself was given after a time."""
-        if self.created > end:
-            return True
+        """Return whether its own approval names an end of its study's approval, or a later one."""
         known_end = (self.raw["spec"].get("approval") or {}).get("after")
         try:
             return known_end is not None and datetime.fromisoformat(known_end) >= end

@@ -29,10 +29,10 @@ def select_study(entries: Sequence[Entry], search: str, known: Iterable[str] = (
 
 
 def find_jobs(entries: Iterable[Entry], title: str, team: str) -> set[str]:
-    """Return the UIDs of the jobs that a team has sent under exactly this title."""
+    """Return the UIDs of the jobs that a team has sent under this title."""
     decisions = (each.facts for each in entries if (each.writer, each.event) == ("operator", "decision"))
     of_team = (facts for facts in decisions if facts.get("namespace") == team)
-    return {str(facts.get("jobUID")) for facts in of_team if str(facts.get("title")).split() == title.split()}
+    return {str(facts.get("jobUID")) for facts in of_team if fold(str(facts.get("title"))) == fold(title)}
 
 
 def read_job_uid(entry: Entry) -> str:
@@ -44,7 +44,12 @@ def read_job_uid(entry: Entry) -> str:
 
 def contains(texts: Iterable[object], search: str) -> bool:
     """Return whether one of some texts contains a search, whatever their case and white space."""
-    return any(_fold(search) in _fold(str(text)) for text in texts if text)
+    return any(fold(search) in fold(str(text)) for text in texts if text)
+
+
+def fold(text: str) -> str:
+    """Return a text without differences of case and white space."""
+    return " ".join(text.casefold().split())
 
 
 def _names_study(entry: Entry, search: str) -> bool:
@@ -55,7 +60,3 @@ def _names_study(entry: Entry, search: str) -> bool:
 def _list_subjects(entry: Entry) -> list[str]:
     study = entry.facts.get("study", "") if entry.writer == "operator" else ""
     return [subject for subject in (read_job_uid(entry), str(study)) if subject]
-
-
-def _fold(text: str) -> str:
-    return " ".join(text.casefold().split())

@@ -113,9 +113,10 @@ def test_a_withdrawal_reaches_jobs_with_their_own_approval(site, shared_operator
         "the hub", lambda: read_at_hub() == (True, "the study's approval was withdrawn by limited; reason: no consent")
     )
 
-    approve_alone("other")
+    assert "--lift-denial" in site.run("approve", "other", "--digest", site.view("other")["digest"], code=3).stderr
+    approve_alone("other", "--lift-denial")
     assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Accepted"]
-    site.run(*withdrawal)
+    assert "denied the jobs that were approved since" in site.run(*withdrawal).stdout
     assert [site.reason(name) for name in ("paused", "other")] == ["NeedsApproval", "Denied"]
 
 
@@ -167,6 +168,12 @@ def test_without_the_operator_a_withdrawal_stops_the_jobs_or_says_how_to(site, s
     assert "may still run" in site.run(*withdrawal, code=4).stderr
     site.run(*withdrawal, code=4, token=ADMIN)
     until("the pod to go", lambda: site.kubelet.bury() or not site.kubelet.pods(CLIENT))
+
+    operator = start_operator()
+    submit_fold(site, "later", "1")
+    site.run("approve", "later", "--digest", site.view("later")["digest"], "--lift-denial", PATIENT)
+    operator.stop()
+    assert "may still run" in site.run(*withdrawal, code=4).stderr
 
 
 @pytest.mark.nightly
