@@ -7,7 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from fedjob.cluster.status import job_view
+from fedjob.jobfile import validate
+from fedjob.results.report import comparison_page
 from fedjob.results.report import page as report
+from fedjob.results.report.compared_run import ComparedRun
+from fedjob.results.report.comparison import Comparison
 from fedjob.results.report.summary import read_outcome
 from fedjob.telemetry import stored_report
 from fedjob.telemetry.records import STATUS_FILE, read_status
@@ -76,13 +80,18 @@ def test_the_denial_that_ended_a_job_is_told_as_past():
     assert "When the study ended, this site reported: denied by dpo; reason: no" in show("Failed", denied)
 
 
-def test_a_report_names_its_study_in_a_run_directory_and_in_the_console(tmp_path):
+def test_a_report_names_its_study_in_a_run_directory_in_the_console_and_in_a_comparison(tmp_path):
     run = write_run(tmp_path / "run", rounds=2)
     spec = {"workflow": {"rounds": 2}, "trainer": {"command": ["true"]}, "sites": [{"name": "a"}], "study": STUDY}
     document = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "x"}, "spec": spec}
     (run / "job.yaml").write_text(json.dumps(document))
     packed = stored_report.pack(run, read_status(run / STATUS_FILE))
-    for page in (report.build(run).read_text(), curves.write_report(packed, job_view.summarize(document).study)):
+    runs = [ComparedRun.of(label, read_outcome(run), validate(document)) for label in "ab"]
+    for page in (
+        report.build(run).read_text(),
+        curves.write_report(packed, job_view.summarize(document).study),
+        comparison_page.render(Comparison(tuple(runs))),
+    ):
         assert "Heart &lt;failure&gt;</bdi></strong> · ethics reference <bdi>EC  17/26" in page
 
 

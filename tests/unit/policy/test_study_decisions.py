@@ -326,7 +326,8 @@ def test_an_automatic_job_stays_stopped_after_a_withdrawal(change):
     site = start("automatic")
     site.withdraw()
     site.tick()
-    assert not (site.reconcile("job") or site.reconcile("first"))
+    assert not site.reconcile("job")
+    assert not site.reconcile("first")
     if change == "title":
         site.patch("job", {"spec": {"study": {"title": "Folds, again"}}})
     elif change == "register":

@@ -16,8 +16,8 @@ _SCORES = "Of the model that the sites received: pooled metrics, or weighted mea
 _OWN_SCORES = f"Runs with {MODEL_NOT_LOADED} may score the sites' own weights, not the global model."
 _MEANS = "Mean of the runs, in a band of one standard deviation. "
 _GAIN = (
-    "A site's last score in the federated job, minus that of the model that it trained alone, on the same data. "
-    "For a loss, a negative value is better."
+    "A site's last score in the federated job, minus that of the model that it trained alone, on the same data "
+    "(the baseline). For a loss, a negative value is better."
 )
 _GAIN_METRICS = 6
 _GAIN_CHARTS = 2  # the tables have the other metrics
@@ -39,6 +39,7 @@ def render(comparison: Comparison) -> str:
         comparison=comparison,
         runs=comparison.runs,
         jobs=list(dict.fromkeys(run.outcome.status.job.name for run in comparison.runs)),
+        studies=_list_studies(comparison),
         columns=[
             *comparison.score_columns()[:most],
             *comparison.statistics_columns(),
@@ -53,6 +54,12 @@ def render(comparison: Comparison) -> str:
         means=comparison.mean_columns()[:most] if comparison.averaged_fields else [],
         gains=[(gain, list(gain.metrics)[:_GAIN_METRICS], _gain_section(gain)) for gain in comparison.gains],
     )
+
+
+def _list_studies(comparison: Comparison) -> list[tuple[str, str | None]]:
+    """Return the title and the ethics reference of each study that the runs belong to."""
+    studies = (run.job.spec.study for run in comparison.runs if run.job)
+    return list(dict.fromkeys((study.title, study.ethics_reference) for study in studies if study))
 
 
 def _gain_section(gain: Gain) -> Section:
