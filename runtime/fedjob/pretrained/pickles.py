@@ -12,7 +12,11 @@ from typing import BinaryIO, Final
 
 _HEAD_BYTES: Final = 4096
 _ZIP: Final = b"PK\x03\x04"
-_PROTOCOL: Final = re.compile(rb"\x80[\x02-\x05]")
+_PROTOCOL: Final = re.compile(rb"\x80[\x02-\x05][^.]")  # a pickle has a value before its STOP
+# The magic number of the format that `torch.save` wrote before zip files, in binary and in text.
+_LEGACY_TORCH: Final = re.compile(rb"\x8a\x0al\xfc\x9cF\xf9 j\xa8P\x19|L119547037146038801333356L")
+# The header length of valid safetensors may read as an import, whose module then begins with the length's zeros.
+_NO_MODULE: Final = re.compile(rb".?\x00", re.DOTALL)
 # What joblib and pandas decompress before they unpickle: gzip, bzip2, xz, LZMA, LZ4, Zstandard and joblib's own.
 _COMPRESSED: Final = re.compile(
     rb"\x1f\x8b\x08|BZh[1-9]1AY&SY|\xfd7zXZ|\x5d\x00\x00|\x04\x22\x4d\x18|\x28\xb5\x2f\xfd|ZF0x[0-9a-f]+ "
@@ -41,7 +45,7 @@ def is_pickle(file: BinaryIO) -> bool:
     Most letters are opcodes, so many a vocabulary begins like a pickle. A few valid opcodes therefore prove nothing.
     """
     size = file.seek(0, os.SEEK_END)
-    has_protocol = bool(_PROTOCOL.match(_read_at(file, 0, 2)))
+    has_protocol = bool(_PROTOCOL.match(_read_at(file, 0, 3)))
     has_import = False
     has_container = False
     for name in _read_opcodes(file, 0, size):
@@ -67,13 +71,13 @@ def is_archive(file: BinaryIO) -> bool:
 
 
 def is_embedded(file: BinaryIO, start: int, stop: int) -> bool:
-    """Return whether a range of a file is exactly one binary pickle, or the output of `torch.save`.
+    """Return whether a range of a file is exactly one binary pickle, a zip file, or the output of `torch.save`.
 
     This is stricter than `is_pickle`, because the bytes of quantized weights are as good as random.
     """
     head = _read_at(file, start, min(stop - start, 64))
-    if head.startswith(_ZIP):
-        return b".pkl" in head
+    if head.startswith(_ZIP) or _LEGACY_TORCH.search(head):
+        return True
     if not _PROTOCOL.match(head):
         return False
     return any(name == "STOP" and file.tell() == stop for name in _read_opcodes(file, start, stop))
@@ -87,10 +91,13 @@ def _read_opcodes(file: BinaryIO, start: int, stop: int) -> Iterator[str]:
     file.seek(start)
     while file.tell() < stop and (opcode := _OPCODES.get(file.read(1))):
         length = opcode.arg.n if opcode.arg else 0
-        if length == pickletools.UP_TO_NEWLINE:
+        if length == pickletools.UP_TO_NEWLINE and opcode.name in _IMPORTS:
+            module = _skip_line(file)
+            if _NO_MODULE.match(module):
+                return
             _skip_line(file)
-            if opcode.name in _IMPORTS:  # a module and a name
-                _skip_line(file)
+        elif length == pickletools.UP_TO_NEWLINE:
+            _skip_line(file)
         elif length:
             if length in _LENGTH_BYTES:
                 length = int.from_bytes(file.read(_LENGTH_BYTES[length]), "little")
@@ -98,9 +105,13 @@ def _read_opcodes(file: BinaryIO, start: int, stop: int) -> Iterator[str]:
         yield opcode.name
 
 
-def _skip_line(file: BinaryIO) -> None:
-    while (piece := file.readline(_HEAD_BYTES)) and not piece.endswith(b"\n"):
-        pass
+def _skip_line(file: BinaryIO) -> bytes:
+    """Move to the next line, and return the beginning of this one."""
+    head = file.readline(_HEAD_BYTES)
+    piece = head
+    while piece and not piece.endswith(b"\n"):
+        piece = file.readline(_HEAD_BYTES)
+    return head
 
 
 def _read_at(file: BinaryIO, offset: int, size: int) -> bytes:

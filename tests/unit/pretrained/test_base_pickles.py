@@ -20,12 +20,13 @@ from fedjob.pretrained.bundle import Bundle
 from harness.base_folders import write_base
 
 PICKLE = pickle.dumps({"w": Fraction(1, 3)})
+LEGACY_TORCH_MAGIC = 0x1950A86A20F9469CFC6C
 
 
-def as_zip():
+def as_zip(member="archive/data.pkl"):
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as archive:
-        archive.writestr("archive/data.pkl", PICKLE)
+        archive.writestr(member, PICKLE)
     return buffer.getvalue()
 
 
@@ -73,7 +74,16 @@ def test_a_pickle_is_rejected_under_any_name(tmp_path, kind, name):
         check(tmp_path, name, PICKLES[kind])
 
 
-@pytest.mark.parametrize("data", [PICKLE, as_zip()], ids=["pickle", "zip"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        PICKLE,
+        as_zip(),
+        as_zip("pytorch_model-00001-of-00002/data.pkl"),
+        *(pickle.dumps(LEGACY_TORCH_MAGIC, protocol) + PICKLE + bytes(8) for protocol in (1, 2)),
+    ],
+    ids=["pickle", "zip", "long-name", "legacy-1", "legacy-2"],
+)
 def test_a_pickle_in_a_tensor_is_rejected(tmp_path, data):
     with pytest.raises(ConfigError, match="pickle in the tensor 'state'"):
         check(tmp_path, "head.safetensors", save({"w": np.ones(3), "state": np.frombuffer(data, np.uint8)}))
@@ -108,6 +118,6 @@ def test_a_vocabulary_that_begins_like_a_pickle_or_archive_is_accepted(tmp_path,
     assert "vocab.txt" in check(tmp_path, "vocab.txt", data)
 
 
-@pytest.mark.parametrize("length", [0x0280, 0x0480, 0x0178, 0x088B1F, 0x5D])
+@pytest.mark.parametrize("length", [0x0280, 0x0480, 0x0178, 0x088B1F, 0x5D, 0x6928, 0x016928, 0x2E0280])
 def test_weights_whose_header_length_looks_like_a_magic_number_are_accepted(tmp_path, length):
     assert "head.safetensors" in check(tmp_path, "head.safetensors", as_safetensors({}, length))
