@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,8 @@ from typing import Any
 from ...base.files import atomic_write, make_folder
 from ...errors import ConfigError
 from ...model.model_settings import TOKENIZER_FILE, Change, apply_change
+
+_RARE_VOCABULARY = re.compile(r"\w.*\.(tokenizer|tiktoken)|tokenizer\.model\.v[0-9]\w*")
 
 
 def list_names(folder: Path) -> list[str]:
@@ -41,11 +44,21 @@ def write_tokenizer(folder: Path, changes: Mapping[str, Change] | None, base: Pa
         return []
     source = base or Path()
     changes = changes or {name: {} for name in list_names(source)}
+    if base is not None and needs_base(changes):
+        changes = {**{name: {} for name in _list_companions(base)}, **changes}
     contents = {folder / name: _render(source / name, change) for name, change in changes.items()}
     for path, content in contents.items():
         make_folder(path.parent)
         atomic_write(path, content)
     return list(contents)
+
+
+def _list_companions(folder: Path) -> list[str]:
+    """Return the files that sites never send: rare vocabularies, and a processor's further tokenizers."""
+    names = [path.name for path in folder.glob("*") if _RARE_VOCABULARY.fullmatch(path.name) and path.is_file()]
+    for directory in folder.glob("*_tokenizer"):
+        names += [f"{directory.name}/{name}" for name in list_names(directory)]
+    return sorted(names)
 
 
 def _render(original: Path, change: Change) -> bytes:
