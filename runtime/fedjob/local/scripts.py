@@ -109,6 +109,8 @@ class Scripts(Mode):
         devices = gpus.assign(spec, gpus.find_visible(configuration.inherited()))
         if run.base is not None:
             run.base.fill(run.keys / _BASE_MODEL)
+            if run.base.digest_warning:
+                log.warning("%s", run.base.digest_warning)
         processes = []
         for site in spec.sites:
             shares = _describe_shares(run, site, readers, devices)

@@ -162,6 +162,18 @@ def find_pinned(
     raise errors[0]
 
 
+def list_oldest(folder: Path, size: int) -> list[str] | None:
+    """Return the files that a growing folder had when its bundle had this size, if it ever did. Raises OSError."""
+    names = sorted(contents.select(list_files(folder)), key=lambda name: (folder / name).lstat().st_mtime_ns)
+    sizes = {name: (folder / name).stat().st_size for name in names}
+    with contextlib.suppress(ConfigError):  # too few files for a model
+        while (found := _lay_out(sizes).size) > size:
+            sizes.popitem()
+        if found == size:
+            return list(sizes)
+    return None
+
+
 def hash_chunk(data: bytes | bytearray | memoryview) -> bytes:
     """Return a chunk's part of the base model's digest."""
     return blake3(data).digest()

@@ -17,8 +17,9 @@ from ..errors import ConfigError
 WEIGHTS_SUFFIX = ".safetensors"
 CONFIG_FILE = "config.json"
 # These list the subdirectories of a model of sentence-transformers or diffusers.
-_MODULE_LISTS = ("modules.json", "model_index.json", "modular_model_index.json")
-ROOT_FILES = (CONFIG_FILE, "open_clip_config.json", *_MODULE_LISTS)
+_MODULE_LIST = "modules.json"
+_PIPELINE_LISTS = ("model_index.json", "modular_model_index.json")
+ROOT_FILES = (CONFIG_FILE, "open_clip_config.json", _MODULE_LIST, *_PIPELINE_LISTS)
 
 SAFETENSORS_INDEX = re.compile(r".*\.safetensors(\.\w+)?\.index(\.\w+)?\.json")
 OTHER_INDEX = re.compile(r".*\.(bin|pt|pth|ckpt|h5|msgpack)(\.\w+)?\.index(\.\w+)?\.json")
@@ -34,6 +35,7 @@ _MODEL_FILE = re.compile(
     r"|(.+/)?speaker_embeddings/.+\.npy"  # Bark's voices
 )
 _MODULE_DIRECTORY = r"additional_chat_templates|[0-9]+_[A-Za-z0-9]+"
+_ROUTED_MODULE = re.compile(r"([0-9]+_\w+/)*(\w+_)?[0-9]+_[A-Za-z]\w*")  # as in 1_Router/query_0_Dense
 _FORMAT_1_FILE = re.compile(rf"(({_MODULE_DIRECTORY})/)?[^/]+\.(?i:{_FORMAT_1_SUFFIXES})")
 # JSON and text files of other names may be the author's data, so they do not make a directory a part of the model.
 _LIBRARY_TEXT = re.compile(r"(\w*config|tokenizer|\w*vocab[\w-]*|merges)\.(json|txt)")
@@ -85,11 +87,19 @@ def describe_omissions(names: Iterable[str], delivered: Collection[str]) -> str:
     return f"scripts get only safetensors, configuration and tokenizers, and so not {_quote(sorted(omitted))}"
 
 
+def describe_uncovered(names: Iterable[str], delivered: Collection[str]) -> str:
+    """Return a warning about the files of a model that were not among those of its digest; "" if there are none."""
+    uncovered = [name for name in select(names) if name not in delivered]
+    return f"the job's digest does not cover {_quote(uncovered)}" if uncovered else ""
+
+
 def check_weight_formats(names: Collection[str]) -> None:
     """Raise ConfigError if the model, or a module that it needs, has its weights only in a format that is left out."""
-    has_modules = any(name in names for name in _MODULE_LISTS)
+    is_pipeline = any(name in names for name in _PIPELINE_LISTS)
+    has_modules = _MODULE_LIST in names
     for directory, files in _group(names).items():
-        is_needed = has_modules or _is_module(directory)
+        is_routed = has_modules and _ROUTED_MODULE.fullmatch(directory)
+        is_needed = is_pipeline or is_routed or _is_module(directory)
         if is_needed and (found := _find_unconverted(files)):
             raise ConfigError(
                 f"has weights only in {_quote([_join(directory, found)])}, but sites accept no pickles and no other "

@@ -24,7 +24,8 @@ def download(name: str, revision: str | None, *, has_digest: bool = False) -> Pa
     names = list_commit(name, folder.name)
     if names is None:
         if not any(folder.rglob(f"*{contents.WEIGHTS_SUFFIX}")):
-            raise ConfigError(f"cannot download it: the Hugging Face Hub does not list its files; {_RETRY}")
+            why = "the cache has no weights, and the Hugging Face Hub cannot be reached"
+            raise ConfigError(f"cannot download it: {why}; {_RETRY}")
         return folder
     wanted = contents.select(names)
     if not has_digest:
@@ -42,6 +43,16 @@ def download(name: str, revision: str | None, *, has_digest: bool = False) -> Pa
     if not has_digest and (missing := _find_missing(folder, wanted)):
         raise ConfigError(f"the cache in {folder} lacks {names_text(missing)}: {reason}")
     return folder
+
+
+def find_cached(name: str, revision: str | None) -> Path | None:
+    """Return the folder of a model in the cache, however incomplete; None if there is none. It uses no network."""
+    with contextlib.suppress(ImportError, OSError, ValueError):
+        import huggingface_hub
+
+        folder = huggingface_hub.snapshot_download(name, revision=revision, allow_patterns=[], local_files_only=True)
+        return Path(folder)
+    return None
 
 
 def list_commit(name: str, commit: str) -> list[str] | None:

@@ -33,7 +33,8 @@ def keep_base(job: FederatedJob, stored: FederatedJob, job_folder: Path) -> Fede
         return job
     from .source import resolve
 
+    pinned = base.model_copy(update={"digest": earlier.digest, "size": earlier.size})
     try:
-        return job.with_base(resolve(base.model_copy(update={"digest": earlier.digest}), job_folder).spec)
+        return job.with_base(resolve(pinned, job_folder).spec)
     except ConfigError:  # the comparison with the stored job reports it
         return job

@@ -20,7 +20,8 @@ from ..api.base_orders import DISCONNECTED, MESSAGE_PREFIX, NO_ROOM, UNAVAILABLE
 from ..base.text.sanitize import one_line
 from ..errors import ConfigError, FedJobError
 from ..telemetry.logs import as_json
-from . import cache, fetch
+from . import cache, contents, fetch
+from .bundle import list_files
 from .eviction import NoRoomError
 
 log = logging.getLogger("fedjob")
@@ -62,11 +63,14 @@ def _parse_arguments() -> argparse.Namespace:
 def _verify_copy(folder: Path, digest: str) -> None:
     fix = "the site's administrator can read why (bases.copies)"
     try:
-        cache.verify(folder, digest)
+        bundle, _ = cache.verify(folder, digest)
+        uncovered = contents.describe_uncovered(list_files(folder), set(bundle.names))
     except OSError as e:
         raise ConfigError(f"the site's copy cannot be read; {fix}") from e
     except ConfigError as e:
         raise ConfigError(f"the site's copy is not exactly this model; {fix}") from e
+    if uncovered:
+        log.warning("%s in the site's copy; the script can read these files here, but not at other sites", uncovered)
     log.info("verified the site's copy of the base model; nothing to download")
 
 

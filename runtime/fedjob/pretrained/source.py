@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,10 +14,11 @@ from ..base import progress
 from ..base.text.formatting import names_text
 from ..errors import ConfigError
 from . import contents, huggingface
-from .bundle import Bundle, Digests, OtherDigestError, find_pinned, list_files
+from .bundle import Bundle, Digests, OtherDigestError, find_pinned, list_files, list_oldest
 
 _QUICK_BYTES = 1 << 30  # hashed in about a second, so without a progress bar
 _RESTORE = "restore the files, or remove spec.model.base.digest for a new job"
+_NEW_DIGEST = "scripts get these files only in a new job without spec.model.base.digest"
 _UNLISTED = "cannot ask the Hugging Face Hub whether the cached model is complete; scripts get"
 
 
@@ -26,12 +27,14 @@ class LocalBase:
     """A base model on this machine. spec: with its digest, its size, and the commit of a download.
 
     warnings: what the author should know about files that scripts do not get.
+    digest_warning: names the files that only a job with a new digest would get; "" if there are none.
     """
 
     spec: Base
     bundle: Bundle
     digests: Digests
     warnings: tuple[str, ...] = ()
+    digest_warning: str = ""
 
     @property
     def folder(self) -> Path:
@@ -82,27 +85,41 @@ def _name_field(base: Base) -> str:
 
 
 def _resolve(base: Base, job_folder: Path) -> LocalBase:
-    if base.path is None:
-        assert base.name is not None
-        folder = huggingface.download(base.name, base.revision, has_digest=base.digest is not None)
-        base = base.model_copy(update={"revision": folder.name})
-        listed = huggingface.list_commit(str(base.name), folder.name)
-    else:
+    if base.path is not None:
         folder = _check_folder(job_folder / base.path)
-        listed = list_files(folder)
-    names = list_files(folder) if listed is None else listed
+        names = list_files(folder)
+        return _pin(base, folder, names, names)
+    assert base.name is not None
+    # The digest may cover a part of the model, which a download would complete or has completed since.
+    if base.digest is not None and (cached := huggingface.find_cached(base.name, base.revision)):
+        with suppress(ConfigError, OSError):
+            oldest = list_oldest(cached, base.size) if base.size else None
+            return _pin_snapshot(base, cached, oldest or list_files(cached))
+    return _pin_snapshot(base, huggingface.download(base.name, base.revision, has_digest=base.digest is not None))
 
+
+def _pin_snapshot(base: Base, folder: Path, names: list[str] | None = None) -> LocalBase:
+    """Return a model in the cache of Hugging Face. names: the files to choose from; by default, the commit's."""
+    listed = huggingface.list_commit(str(base.name), folder.name)
+    base = base.model_copy(update={"revision": folder.name})
+    return _pin(base, folder, names or listed or list_files(folder), listed)
+
+
+def _pin(base: Base, folder: Path, names: list[str], listed: list[str] | None) -> LocalBase:
+    """Return the model among these files. listed: all files of its source, None if they are unknown."""
     if base.digest is None:
         bundle = _choose_files(folder, names)
         digests = _compute_digests(bundle)
     else:
         bundle, digests = find_pinned(folder, names, base.digest, _compute_digests)
-    warnings = _list_warnings(base, names, bundle)
+    warnings = _list_warnings(base, listed or names, bundle)
     if listed is None and base.digest is None:
         warnings += (f"{_name_field(base)}: {_UNLISTED}: {names_text(bundle.names, contents.MOST_NAMED)}",)
+    uncovered = contents.describe_uncovered(listed or names, set(bundle.names))
+    digest_warning = f"{_name_field(base)}: {uncovered}; {_NEW_DIGEST}" if uncovered else ""
     version = None if contents.fits_format_1(bundle.names) else 2
     spec = base.model_copy(update={"digest": digests.base, "size": bundle.size, "format": version})
-    return LocalBase(spec, bundle, digests, warnings)
+    return LocalBase(spec, bundle, digests, warnings, digest_warning)
 
 
 def _choose_files(folder: Path, names: list[str]) -> Bundle:

@@ -1,11 +1,13 @@
 """Base models in the cache of Hugging Face, on a machine without a network."""
 
+import os
 import shutil
 
 import pytest
 
 from fedjob.api.v1alpha1.base_model import Base
 from fedjob.errors import ConfigError
+from fedjob.pretrained import huggingface
 from fedjob.pretrained.source import resolve
 from harness.base_folders import SHARDS, read_folder, write_base
 
@@ -57,4 +59,36 @@ def test_without_a_list_the_author_is_told_what_the_cache_has(snapshot):
         find(snapshot)
     shutil.rmtree(snapshot)
     with pytest.raises(ConfigError, match="cannot download it"):
+        find(snapshot)
+
+
+def test_the_digest_of_a_partial_cache_holds_once_the_rest_could_be_downloaded(snapshot, monkeypatch):
+    digest = find(snapshot).spec.digest
+    keep_list(snapshot, "modules.json")
+    monkeypatch.setattr(huggingface, "download", lambda *_, **__: pytest.fail("completed the cache"))
+    found = find(snapshot, digest=digest)
+    assert (found.spec.digest, found.spec.revision) == (digest, COMMIT)
+    assert "does not cover 'modules.json'" in found.digest_warning
+
+
+def test_a_job_finds_its_files_in_a_cache_that_has_grown(snapshot):
+    spec = find(snapshot).spec
+    for name in read_folder(snapshot):
+        os.utime(snapshot / name, (1, 1))
+    (snapshot / "modules.json").write_text("[]")
+    assert find(snapshot).spec.digest != spec.digest
+    assert resolve(spec, snapshot).spec == spec
+
+
+def test_a_tag_finds_its_commit(snapshot):
+    (snapshot.parents[1] / "refs/v1").write_text(COMMIT)
+    (snapshot / "tekken.json").write_text("{}")
+    keep_list(snapshot, "consolidated.safetensors")
+    assert "tekken.json" in find(snapshot, revision="v1").bundle.names
+
+
+def test_a_cache_with_only_the_tokenizer_is_rejected(snapshot):
+    for shard in SHARDS:
+        (snapshot / shard).unlink()
+    with pytest.raises(ConfigError, match="the cache has no weights"):
         find(snapshot)

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 from fedjob.api.v1alpha1.base_model import Base
 from fedjob.cli.commands import app
 from fedjob.errors import ConfigError
-from fedjob.pretrained import cache, contents
+from fedjob.pretrained import cache, contents, provide
 from fedjob.pretrained.bundle import Bundle
 from fedjob.pretrained.source import resolve
 from harness.base_folders import SHARDS, read_folder, write_base
@@ -196,6 +196,14 @@ def test_a_pipeline_is_not_delivered_without_the_weights_of_a_component(tmp_path
         find(tmp_path)
 
 
+def test_a_model_of_sentence_transformers_needs_the_weights_of_its_modules_only(folder):
+    add(folder, "modules.json", "backup/config.json", "backup/pytorch_model.bin")
+    assert find(folder).warnings[0].endswith(" not 'backup/'")
+    add(folder, "1_Router/query_0_Dense/pytorch_model.bin")
+    with pytest.raises(ConfigError, match="weights only in '1_Router/query_0_Dense/"):
+        find(folder)
+
+
 def test_a_link_to_a_parent_and_a_huge_directory_are_named_but_not_read(folder):
     (folder / "1_Pooling/up").symlink_to(folder.parent)
     add(folder, *(f"scans/{number}_config.json" for number in range(1025)))
@@ -210,7 +218,7 @@ def test_a_local_script_gets_the_files_of_a_site_and_no_copy_of_the_weights(fold
     assert (tmp_path / "view" / SHARDS[0]).samefile(folder / SHARDS[0])
 
 
-def test_a_digest_of_format_1_still_finds_its_files(folder, tmp_path):
+def test_a_digest_of_format_1_still_finds_its_files(folder, tmp_path, caplog):
     (folder / "pytorch_model.bin.index.json").write_text(json.dumps({"weight_map": {"w": "pytorch_model-1.bin"}}))
     names = sorted(read_folder(folder))
     digest = Bundle.of_files(folder, names).compute_digests().base
@@ -219,6 +227,10 @@ def test_a_digest_of_format_1_still_finds_its_files(folder, tmp_path):
     assert (found.bundle.names, found.spec.format) == (names, None)
     assert "'qformer_tokenizer/'" in found.warnings[0]
     assert cache.verify(shutil.copytree(folder, tmp_path / "copy"), digest)[0].names == names
+    assert "does not cover 'qformer_tokenizer/tokenizer.json'" in found.digest_warning
+    assert not find(folder).digest_warning
+    provide._verify_copy(tmp_path / "copy", digest)
+    assert "does not cover 'qformer_tokenizer/tokenizer.json' in the site's copy" in caplog.text
 
 
 @pytest.mark.parametrize("shard", ["merges.txt", "../other.bin", "/data/other.bin"])

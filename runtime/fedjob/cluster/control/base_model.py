@@ -68,6 +68,8 @@ async def upload_base_of(cluster: Connection, name: str, folder: Path | None) ->
 
 async def upload_base(cluster: Connection, job: Raw, base: LocalBase) -> Raw:
     """Put the base model on a job's volume, tell the operator, and return the job. Raises ClusterError."""
+    if base.digest_warning:
+        notify(f"warning: {base.digest_warning}")
     label = Path(base.spec.path or base.spec.name or "")
     payload = Payload(label, base.digests.file, base.bundle.size, base.bundle.read, BASE_FOLDER)
     claim = await await_claim(cluster, job, label)
