@@ -4,6 +4,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from fedjob.errors import JobFailed
 from fedjob.tabular.statistics.summaries import moments
 from harness.masking import MASKS
 from harness.regression import describe_model, fail, hospitals, patients, run
@@ -140,6 +141,53 @@ def test_a_category_is_small_if_statistics_withholds_its_mean(unusual, family):
         assert run(divide(rows), options).history[0].details.estimates.rows == len(rows)
     else:
         assert fail(divide(rows), options).startswith("TooFewRows: within the category 'drug=yes'")
+
+
+THRESHOLDS = pytest.mark.parametrize("thresholds", ["PerSite", "Pooled"])
+
+
+def explain_rejection(rows, family, thresholds, **more):
+    """Return why a fit is not published, or ""."""
+    options = describe_model(family, thresholds=thresholds, **more)
+    try:
+        run(divide(rows), options, **({"privacy": MASKS} if thresholds == "Pooled" else {}))
+    except JobFailed as e:
+        return f"{e.reason}: {e.message}"
+    return ""
+
+
+@pytest.mark.security
+@THRESHOLDS
+@pytest.mark.parametrize("unusual", [1, 3])
+@pytest.mark.parametrize(
+    ("family", "usual", "own"),
+    [("Linear", 0, 17), ("Linear", 120.1, 137), ("Poisson", 0, 2), ("Logistic", 1, 0), ("Cox", 0, 1)],
+)
+def test_the_outcomes_of_the_patients_with_a_dose_must_pass_the_rule(family, usual, own, unusual, thresholds):
+    """With one such patient, the coefficients and their variances give that patient's dose times outcome."""
+    rows = draw_rows(np.random.default_rng(0), family).assign(dose=lambda t: (t.index % 5 == 0) * 10 * t.w)
+    dosed = rows.index[rows.dose > 0]
+    rows.loc[dosed, "y"] = usual
+    rows.loc[dosed[:unusual], ["y", "months"]] = own, 1
+    said = explain_rejection(rows, family, thresholds, predictors=[{"name": "dose"}])
+    assert said.startswith("TooFewRows: where 'dose' is not 0, 'y' sets") if unusual < 3 else not said
+
+
+@pytest.mark.security
+@THRESHOLDS
+@pytest.mark.parametrize("unusual", [0, 1, 3])
+@pytest.mark.parametrize(
+    ("family", "option", "column"),
+    [("Poisson", "exposure", "years"), ("Poisson", "offset", "shift"), ("Logistic", "weights", "w")],
+)
+def test_the_exposures_of_a_category_must_pass_the_rule(family, option, column, unusual, thresholds):
+    """If one treated patient leaves a study early, the events and the rate of the treated give the day."""
+    rows = draw_rows(np.random.default_rng(0), family)
+    treated = rows.index[rows.drug == "yes"]
+    rows.loc[treated[unusual:], column] = 1.1
+    said = explain_rejection(rows, family, thresholds, predictors=PREDICTORS, **{"exposure": None, option: column})
+    expected = f"TooFewRows: within the category 'drug=yes', {column!r} sets"
+    assert said.startswith(expected) if unusual == 1 else not said
 
 
 def test_cases_count_although_the_controls_have_far_higher_weights():

@@ -90,29 +90,33 @@ class Cells:
 
     vetoes: for each of these, the number of sites at which it is no category; see `site.cells`.
     counts: the rows, or the events, that each two of them share, among the rows that affect the fit.
+    dose_contributors: [columns, 2, 3], for the rows in which each column is not 0; see `site.cells`.
     """
 
     vetoes: Block
     counts: Block
+    dose_contributors: Block
 
     def __add__(self, other: Cells) -> Cells:
         """Return the cells of the rows of both."""
-        return Cells(self.vetoes + other.vetoes, self.counts + other.counts)
+        dose_contributors = self.dose_contributors + other.dose_contributors
+        return Cells(self.vetoes + other.vetoes, self.counts + other.counts, dose_contributors)
 
     def flatten(self) -> Block:
         """Return all numbers, with one triangle of the counts."""
-        return np.concatenate([self.vetoes, pack_triangle(self.counts)])
+        return np.concatenate([self.vetoes, pack_triangle(self.counts), self.dose_contributors.ravel()])
 
     @staticmethod
     def count_numbers(terms: int) -> int:
         """Return the length of the flat form."""
-        return 2 * terms + 2 + count_triangle(2 * terms + 2)
+        return 2 * terms + 2 + count_triangle(2 * terms + 2) + 6 * terms
 
     @classmethod
     def unflatten(cls, numbers: Block, terms: int) -> Cells:
         """Return what `flatten` has written."""
-        vetoes, counts = np.split(numbers, [2 * terms + 2])
-        return cls(vetoes, unpack_triangle(counts))
+        size = 2 * terms + 2
+        vetoes, counts, dose_contributors = np.split(numbers, [size, size + count_triangle(size)])
+        return cls(vetoes, unpack_triangle(counts), dose_contributors.reshape(terms, 2, 3))
 
 
 @dataclass(frozen=True)

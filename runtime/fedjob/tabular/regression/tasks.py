@@ -31,8 +31,8 @@ class Request:
     coefficient of their own; those come last.
     subject: the `Survey`, a step of the pooled `leverage` check, the products of the score residuals, or whether each
     column has a mistake; see `find_mistakes`. moments: for that, those of all sites, which only masks need.
-    cells: for the subjects "Cells" and "Contributors"; see `site.cells`. cell_means: for the latter, the mean outcome and
-    the mean weight in each. within_sites: the cells are those of the estimate within sites.
+    cells: for the subjects "Cells" and "Contributors"; see `site.cells`. cell_means: for the latter, the mean outcome,
+    weight and weighted exposure in each. within_sites: the cells are those of the estimate within sites.
     checksum: for the survey; see `Member.is_copy_of_all`. whitenings: see `leverage`; each is flat.
     of_covariance: the check is that of `covariance`, not of the design. of_all_columns: it is that of all columns,
     without weights.
@@ -49,7 +49,7 @@ class Request:
     moments: tuple[Pooled, ...] = ()
     of_all_columns: bool = False
     cells: tuple[Cell, ...] = ()
-    cell_means: tuple[tuple[float, float], ...] = ()
+    cell_means: tuple[tuple[float, float, float], ...] = ()
     within_sites: bool = False
 
     @property

@@ -5,7 +5,8 @@ of such a category and its standard error give the number of its events.
 
 `site.cells` finds the categories. A *cell* is a set of rows whose indicator is a combination of theirs. The number of rows
 that two categories share shows whether one lies within the other. Each cell must pass the rule of
-`small_groups`, among the rows that contribute to its estimate.
+`small_groups`, among the rows that contribute to its estimate. So must its exposures, as the events and the rate give
+their sum, and the outcomes of the rows that have a dose.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import numpy as np
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....base.text.formatting import names_text
 from ....tensors.tree import Block
-from ...small_groups import is_small_group
+from ...small_groups import is_small, is_small_group
 from ...sums.cohort import Cohort
 from ..sums import Cells
 from ..tasks import Cell, Request
@@ -29,28 +30,57 @@ from .sample import Sample
 _PASSES: Final = 4
 
 
-def find_small_cell(
-    cohort: Cohort, sample: Sample, table: Cells, min_count: int, *, within_sites: bool = False
-) -> Cell | None:
-    """Return a cell whose estimate rests on too few rows, or None. Raises BeginAgain and JobFailed.
+def explain_small_group(
+    cohort: Cohort, sample: Sample, table: Cells, options: RegressionOptions, *, within_sites: bool = False
+) -> str:
+    """Return which estimate rests on too few rows, as a clause, or "". Raises BeginAgain and JobFailed.
 
     table: of the sites in the fit. within_sites: whether that fit is the estimate within sites.
     """
+    sets_apart = f"sets fewer than {options.strictest_count} rows of all sites apart"
+    if found := _find_small_cell(cohort, sample, table, options, within_sites=within_sites):
+        cell, column = found
+        return f"within {describe_cell(cell, sample.terms, options)}, {column} {sets_apart}"
+    if term := _find_small_dose(table, sample.terms, options.strictest_count):
+        return f"where {term!r} is not 0, {options.outcome!r} {sets_apart}"
+    return ""
+
+
+def _find_small_cell(
+    cohort: Cohort, sample: Sample, table: Cells, options: RegressionOptions, *, within_sites: bool
+) -> tuple[Cell, str] | None:
+    """Return a cell that fails the rule, and the column in which it does as a noun phrase."""
     cells = list_cells(table)
     if not cells:
         return None
     request = Request(subject="Cells", centres=tuple(sample.centres.tolist()), cells=cells, within_sites=within_sites)
-    sums = cohort.add_up(request.encode(), 3 * len(cells)).total.reshape(-1, 3)
+    sums = cohort.add_up(request.encode(), 4 * len(cells)).total.reshape(-1, 4)
     sizes = sums[:, 0]
     means = sums[:, 1:] / np.maximum(sizes, 1)[:, None]
 
     request = replace(request, subject="Contributors", cell_means=tuple(map(tuple, means.tolist())))
-    counts = cohort.add_up(request.encode(), 6 * len(cells)).total.reshape(-1, 2, 3).min(axis=2)
-    for cell, rows, (differing, with_weight) in zip(cells, sizes, counts, strict=True):
+    counts = cohort.add_up(request.encode(), 9 * len(cells)).total.reshape(-1, 3, 3).min(axis=2)
+    for cell, rows, (differing, with_weight, exposures) in zip(cells, sizes, counts, strict=True):
         contributors = max(with_weight, 1) if differing else 0  # a negligible weight still shows in a standard error
-        if is_small_group(rows, contributors, min_count):
-            return cell
+        if is_small_group(rows, contributors, options.strictest_count):
+            return cell, repr(options.outcome)
+        if is_small(exposures, options.strictest_count):
+            return cell, _describe_exposure(options)
     return None
+
+
+def _describe_exposure(options: RegressionOptions) -> str:
+    """Return `Design.weighted_exposure` as a noun phrase."""
+    offset = options.offset if options.family == "Poisson" else None
+    return " with ".join(repr(name) for name in (options.exposure, offset, options.weights) if name)
+
+
+def _find_small_dose(table: Cells, terms: Sequence[str], min_count: int) -> str:
+    """Return a term that is no category, and whose product with the outcome rests on too few rows; or ""."""
+    is_dose = table.vetoes[1 : 1 + len(terms)] > 0
+    contributors = table.dose_contributors.min(axis=2).max(axis=1)  # the better of two lower bounds
+    small = (term for at, term in enumerate(terms) if is_dose[at] and is_small(contributors[at], min_count))
+    return next(small, "")
 
 
 def list_cells(table: Cells) -> tuple[Cell, ...]:

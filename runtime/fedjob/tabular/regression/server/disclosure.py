@@ -13,7 +13,7 @@ from ...sums.cohort import Cohort
 from .. import covariance, leverage
 from ..sums import count_triangle, unpack_triangle
 from ..tasks import Request, Subject
-from .cells import describe_cell, find_small_cell
+from .cells import explain_small_group
 from .sample import Sample
 
 
@@ -53,10 +53,8 @@ def _check_combinations(cohort: Cohort, request: Request, names: Sequence[str], 
 
 
 def check_cells(cohort: Cohort, sample: Sample, options: RegressionOptions) -> None:
-    """Raise JobFailed if the result would give a small cell of the outcome. Raises BeginAgain."""
-    if cell := find_small_cell(cohort, sample, sample.survey.cells, options.strictest_count):
-        few = f"fewer than {options.strictest_count} rows of all sites"
-        what = f"within {describe_cell(cell, sample.terms, options)}, {options.outcome!r} sets {few} apart"
+    """Raise JobFailed if the result would describe a small group. Raises BeginAgain."""
+    if what := explain_small_group(cohort, sample, sample.survey.cells, options):
         raise _refuse(what, "merge rare categories, use fewer terms, or add sites")
 
 

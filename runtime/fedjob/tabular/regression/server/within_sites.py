@@ -21,7 +21,7 @@ from ...sums.cohort import Cohort
 from ..sums import Derivatives, count_triangle, unpack_triangle
 from ..tasks import Request
 from . import newton
-from .cells import find_small_cell
+from .cells import explain_small_group
 from .fitting import Fit, SiteSums
 from .sample import Sample
 from .standard_errors import estimate_covariance
@@ -54,7 +54,7 @@ def fit_within_sites(cohort: Cohort, sample: Sample, pooled: Fit, options: Regre
         raise NotEstimable("the outcome varies at too few sites")
     varying = _find_varying_terms(sample, sites)
     table = reduce(add, (sample.by_site[site].cells for site in sites))
-    if find_small_cell(cohort, sample, table, options.strictest_count, within_sites=True):
+    if explain_small_group(cohort, sample, table, options, within_sites=True):
         raise NotEstimable(f"it could disclose fewer than {options.strictest_count} rows")
     terms = tuple(sample.terms[at] for at in varying)
     rows = round(sum(sample.by_site[site].rows for site in sites))

@@ -5,6 +5,8 @@ at its mean, which separates any two values, and at 0, which separates the level
 form a *category* if their indicator is a combination of the model's columns.
 
 The server combines the categories into *cells*, and asks twice: for each cell's sums, and then for its contributors.
+
+Any other column may be a *dose*, whose product with the outcome rests on the rows in which it is not 0.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from ..tasks import Request
 from .design import Design, add_intercept
 
 _TOLERANCE: Final = 0.01  # of a fitted indicator, which is 0 or 1
-_ROUNDING: Final = 1e-11  # relative difference of two outcomes that count as equal
+_ROUNDING: Final = 1e-11  # relative difference of two values that count as equal
 _NEGLIGIBLE: Final = 1e-3  # a weight, as a share of the mean in its cell
 
 
@@ -44,37 +46,70 @@ def count_cells(design: Design, centres: Block) -> Cells:
     # stay, as the total would otherwise describe only the smallest sites, at which every split is a category.
     if not design.options.is_pooled:
         columns[is_vetoed] = 0
-    return Cells(vetoes=is_vetoed.astype(np.float64), counts=columns @ columns.T)
+    return Cells(is_vetoed.astype(np.float64), columns @ columns.T, _count_dose_contributors(design, centres))
 
 
 def add_up_cells(design: Design, request: Request) -> Block:
-    """Return [cells, 3]: the number of rows that contribute to each cell, and the sums of their outcomes and weights."""
+    """Return [cells, 4]: the rows that contribute to each cell, and the sums of their outcomes, weights and exposures."""
     sums = []
     for members in _select_members(design, request):
         weight = design.weights[members].sum()
         magnitude = 2 ** np.ceil(np.log2(weight)) if weight else 0  # the exact sum could give one row's weight
-        sums.append([members.sum(), design.response[members].sum(), magnitude])
+        sums.append(
+            [members.sum(), design.response[members].sum(), magnitude, _select_exposures(design, members).sum()]
+        )
     return np.array(sums, np.float64)
 
 
 def count_contributors(design: Design, request: Request) -> Block:
-    """Return [cells, 2, 3]: how many rows differ from the usual outcome if that is below, at or above the cell's mean.
+    """Return [cells, 3, 3]: how many rows differ from the usual outcome if that is below, at or above the cell's mean.
 
-    The first three numbers count all rows, the others only those whose weight is not negligible. The usual outcome of all
-    sites is unknown here. Each site assumes its own on each side, so the least of the three totals is a lower bound.
+    The first three numbers count all rows, the next only those whose weight is not negligible, and the last compare
+    exposures instead. The usual value of all sites is unknown here. Each site assumes its own on each side, so the least
+    of the three totals is a lower bound.
     """
     counts = []
-    for members, (mean, weight) in zip(_select_members(design, request), request.cell_means, strict=True):
+    for members, (mean, weight, exposure) in zip(_select_members(design, request), request.cell_means, strict=True):
         has_weight = design.weights >= _NEGLIGIBLE * weight
-        counts.append([_count_differing_by_side(design, rows, mean) for rows in (members, members & has_weight)])
+        outcomes = [_count_differing_outcomes(design, rows, mean) for rows in (members, members & has_weight)]
+        counts.append([*outcomes, _count_differing_by_side(_select_exposures(design, members), exposure)])
     return np.array(counts, np.float64)
 
 
-def _count_differing_by_side(design: Design, rows: Block, mean: float) -> list[int]:
+def _count_dose_contributors(design: Design, centres: Block) -> Block:
+    """Return [columns, 2, 3]: counts as in `count_contributors`, among the rows in which each column is not 0.
+
+    The mean of these rows would tell the server more than the site's checked sums do, so the sides are those of 0, and
+    of 1 or a linear model's mean outcome. Counts stop at the threshold for the same reason.
+    """
+    options = design.options
+    contributes = design.is_informative
+    if options.family == "Cox":
+        contributes = design.is_compared_event
+    centre = centres[len(design.matrix)] if options.family == "Linear" else 1
+    counts = [
+        [_count_differing_outcomes(design, contributes & (column != 0), middle) for middle in (0, centre)]
+        for column in design.matrix
+    ]
+    capped: Block = np.minimum(np.array(counts, np.float64), options.strictest_count)
+    return capped
+
+
+def _select_exposures(design: Design, members: Block) -> Block:
+    """Return the weighted exposures whose sum follows from a cell's estimate and variance; none in a Cox model."""
+    return np.zeros(0) if design.options.family == "Cox" else design.weighted_exposure[members]
+
+
+def _count_differing_outcomes(design: Design, rows: Block, middle: float) -> list[int]:
     if design.options.family == "Cox":  # the estimate does not give the number of censored rows
         return [int(design.outcome[rows].sum())] * 3
-    scale = np.abs([*design.outcome[rows], *design.response[rows], mean]).max() or 1
-    deviations = np.round((design.response[rows] - mean) / (_ROUNDING * scale))
+    return _count_differing_by_side(design.response[rows], middle, np.abs(design.outcome[rows]).max(initial=0))
+
+
+def _count_differing_by_side(values: Block, middle: float, magnitude: float = 0) -> list[int]:
+    """Return a count for each side of the middle. magnitude: of the numbers whose rounding errors the values have."""
+    scale = max(np.abs(values).max(initial=0), abs(middle), magnitude) or 1
+    deviations = np.round((values - middle) / (_ROUNDING * scale))
     sides = [deviations < 0, deviations == 0, deviations > 0]
     return [int((~side).sum()) + count_differing(deviations[side]) for side in sides]
 

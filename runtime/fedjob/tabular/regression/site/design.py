@@ -89,6 +89,12 @@ class Design:
         """What the terms explain: the outcome, in a linear model without its offset."""
         return self.outcome - self.offset if self.options.family == "Linear" else self.outcome
 
+    @cached_property
+    def weighted_exposure(self) -> Block:
+        """Each row's weight times its exposure. In a Poisson model, the offset is a further exposure."""
+        exposure: Block = self.weights * self.exposure
+        return exposure * np.exp(self.offset) if self.options.family == "Poisson" else exposure
+
     def stack_columns(self) -> Block:
         """Return the matrix and the columns of `RegressionOptions.further_columns`."""
         return np.vstack([self.matrix, *(getattr(self, role) for role in self.options.further_columns)])
@@ -115,11 +121,9 @@ class Design:
 
     def add_up(self) -> Totals:
         """Return the totals of the rows."""
-        exposure = self.weights * self.exposure
-        if self.options.family == "Poisson":
-            exposure = exposure * np.exp(self.offset)
         outcome = float((self.weights * self.outcome).sum())
-        return Totals(self.rows, self.incomplete, outcome, float(exposure.sum()), self.matrix.sum(axis=1))
+        exposure = float(self.weighted_exposure.sum())
+        return Totals(self.rows, self.incomplete, outcome, exposure, self.matrix.sum(axis=1))
 
     def differentiate(self, centres: Block, coefficients: Block) -> Derivatives:
         """Return the sums at some coefficients, the first of which is this site's intercept, if the model has one."""
