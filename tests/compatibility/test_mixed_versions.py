@@ -62,9 +62,10 @@ def test_a_masked_regression_of_the_released_server_does_not_depend_on_the_versi
 
 
 @pytest.mark.nightly
-def test_a_regression_rejects_a_site_that_lacks_disclosure_checks(run_mixed):
+@pytest.mark.parametrize("job_file", ["regression.yaml", "statistics.yaml"])
+def test_a_site_that_lacks_disclosure_checks_is_rejected(job_file, run_mixed):
     with pytest.raises(AssertionError, match="UnsupportedVersion"):
-        run_mixed("regression.yaml", "today", "a")
+        run_mixed(job_file, "today", "a")
 
 
 @pytest.mark.rotate(2)

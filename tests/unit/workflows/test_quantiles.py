@@ -5,7 +5,6 @@ import pytest
 
 from fedjob import FLModel, api
 from fedjob.tabular.statistics import summaries
-from fedjob.tabular.statistics.masked import site as masked_site
 from fedjob.tabular.statistics.site import Summarizer
 from harness.statistics_jobs import read_table, run
 
@@ -90,11 +89,9 @@ def test_a_quantile_that_withheld_values_could_move_is_unknown():
     assert found["x"] == [0, 0, None]
 
 
-@pytest.mark.parametrize("masks", [False, True])
-def test_sites_that_send_only_histograms_give_bounds_instead_of_a_guess(masks, monkeypatch):
+def test_sites_that_send_only_histograms_give_bounds_instead_of_a_guess(monkeypatch):
     monkeypatch.setattr(summaries, "add_grid", lambda summarized, *_: summarized)
-    monkeypatch.setattr(masked_site, "RANKS_ALL", "unknown")
-    result, found = find_quantiles({site: {"x": own["log-normal"]} for site, own in SITES.items()}, masks)
+    result, found = find_quantiles({site: {"x": own["log-normal"]} for site, own in SITES.items()})
     low, high = result.history[1].details.statistics[0].histogram.quantile_bounds["0.5"]
     assert found["x"] == [None] * 3
     assert low <= np.median(pool("log-normal")) <= high

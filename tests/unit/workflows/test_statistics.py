@@ -212,6 +212,7 @@ def test_law_a_site_with_too_few_values_says_nothing_of_them() -> None:
     assert site(job(), [7, 8, np.nan])(FLModel()).meta == {
         "rows": [[0, 0, 0]],
         "remarks": [{"withheld": "TooFewValues"}],
+        "checksDominance": True,
         "num_examples": 1,
     }
     data = {"a": [1, 2, 6] * 2, "b": [7, 8], "c": site(job(), range(6), min_count=7)}

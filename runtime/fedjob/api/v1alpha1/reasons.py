@@ -555,7 +555,7 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             **{reason: Reason(kind.meaning, _MEND_DEFECT) for reason, kind in defects.KINDS.items()},
             "UnsupportedVersion": Reason(
                 "The fedjob in a training image is too old for the job; the message has the version that it needs.",
-                "Rebuild the image with the hub's release, then resume the job. Submit a regression as a new job.",
+                "Rebuild the image with the hub's release, then resume the job. Resubmit a regression or statistics.",
             ),
             "ChangeRefused": Reason(
                 "The job was changed in a way that its state does not allow; the message names the field.",

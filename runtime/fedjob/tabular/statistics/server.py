@@ -22,7 +22,7 @@ from ...telemetry import coverage
 from ...telemetry.records import Details, FeatureStatistics, Missing, Moments, Table, to_json
 from ...workflows.peers import Message, ServerPeers
 from ..sums import tasks as sum_tasks
-from . import differences, histograms, missing, quantiles, summaries
+from . import differences, histograms, missing, quantiles, summaries, versions
 from .state import Row, Said, SiteFacts, State
 from .summaries import Remarks
 from .table_one import answer, layout, markers
@@ -36,7 +36,7 @@ TASK_KINDS = table(replace(SUMMARIZE, check=_find_problem, stands_for_round=True
 _WHY_BYTES = 200  # the history has a reason for each feature and site
 _WITHHELD = {
     summaries.TOO_FEW: "too few values",
-    summaries.RARE: "too few values differ from the rest, so a pooled mean would be biased",
+    summaries.RARE: "too few values differ from the rest, or one dominates, so a pooled mean would be biased",
     summaries.SUPPRESSED: "too few values, or too few that differ from the rest",
 }
 
@@ -77,6 +77,8 @@ def _ask(peers: ServerPeers, w: Statistics, number: int, **more: object) -> Stat
     meta = {"features": len(names), "minCount": w.options.min_count, "maxCount": most, **more}
     task = Message(SUMMARIZE.name, number, meta=meta)
     results = peers.ask_all(peers.clients, task, quorum=w.quorum or 1, close=w.close).all()
+    if number == 0:  # only the first round has moments
+        versions.require_checks(results)
     rows = {}
     remarks = {}
     facts = {}

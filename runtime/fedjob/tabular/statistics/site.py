@@ -68,6 +68,8 @@ class Summarizer:
         remarks = [{name: value for name, value in vars(said).items() if value} for _, said in found]
         examples = max((n for column in self._columns if (n := len(column.values)) >= self._min_count), default=1)
         meta = {"rows": [row for row, _ in found], "remarks": remarks, MetaKey.NUM_EXAMPLES: examples}
+        if ranges is None:
+            meta[summaries.CHECKS_DOMINANCE] = True
         if self._min_count > self._options.min_count:
             meta[summaries.MIN_COUNT] = self._min_count
         if self._table is not None:

@@ -18,7 +18,7 @@ from ...api.limits import ANSWER_TEXT
 from ...api.v1alpha1.workflows.statistics import LARGEST
 from ...tensors.tree import Block
 from .. import placeholders
-from ..small_groups import count_differing, is_small, is_small_group
+from ..small_groups import count_differing, is_dominated, is_small, is_small_group
 from . import grids
 
 NUMBER, DURATION, DATE, INSTANT = UNITS = ("", "days", "days since 1970-01-01", "days since 1970-01-01 UTC")
@@ -27,6 +27,7 @@ DIVERSE = "diverse"  # a trait in the first round: no other site has these momen
 MODE_ONLY = "modeOnly"  # a trait in the second round: the grid leaves out the few values that differ from the rest
 DIVERSE_VALUES = 20  # distinct ones
 MIN_COUNT = "minCount"  # in a result's meta: the site's threshold, if it is above the job's
+CHECKS_DOMINANCE = "checksDominance"  # in the meta of a first result: whether the site has its part of `is_dominated`
 WITH_GRIDS = "grids"  # in a task's meta: whether the server reads the sites' own quantiles
 TOO_FEW, RARE = WITHHELD = ("TooFewValues", "RareValues")
 SUPPRESSED = "Suppressed"  # one of those two, in a checkpoint that does not say which
@@ -88,7 +89,7 @@ def add_grid(
     row, remarks = summarized
     if not any(row):
         return summarized
-    if moments(values, min_count)[0]:
+    if not is_small_group(len(values), count_differing(values), min_count):  # a dominant value moves no quantile
         room = ANSWER_TEXT.value // features - _COUNT_BYTES * len(row) - _REMARKS_BYTES
         return row, replace(remarks, grid=grids.make_grid(values, min_count, most=room // _FLOAT_BYTES) or ())
 
@@ -119,11 +120,21 @@ def summarize_tally(counts: Block, unit: str, min_count: int) -> tuple[list[floa
 
 
 def moments(values: Block, min_count: int) -> list[float]:
-    """Return the first round's row. values: float64 [n], finite."""
-    differing = count_differing(values)
-    if not len(values) or is_small_group(len(values), differing, min_count):
+    """Return the first round's row, which is empty if it must be withheld. values: float64 [n], finite."""
+    if is_small_group(len(values), count_differing(values), min_count):
         return [0, 0, 0]
-    if not differing:
+    row = measure_moments(values)
+    _, mean, squares = row
+    if squares and is_dominated(len(values), np.square(values - mean).max() / squares):
+        return [0, 0, 0]
+    return row
+
+
+def measure_moments(values: Block) -> list[float]:
+    """Return count, mean and sum of squared deviations, whatever they reveal."""
+    if not len(values):
+        return [0, 0, 0]
+    if values.min() == values.max():
         return [len(values), float(values[0]), 0.0]  # a computed mean of 0.1 is not exact, and would give a variance
     mean = values.mean()
     return [len(values), float(mean), float(np.square(values - mean).sum())]

@@ -20,7 +20,7 @@ from .totals import FeatureTotals, Totals
 
 _WITHHELD: Final = {
     summaries.TOO_FEW: "all sites together have too few values",
-    summaries.RARE: "too few values of all sites together differ from the rest",
+    summaries.RARE: "too few values of all sites together differ from the rest, or one dominates",
     summaries.UNITS_DIFFER: "the sites have different units, such as dates and plain numbers",
 }
 

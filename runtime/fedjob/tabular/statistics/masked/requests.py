@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Literal
 
 from ....privacy.secure_aggregation.roster import to_json
 from ...own_comparison import Pooled
-
-# In the meta of a site's enrolment: whether it answers "ranks" in the second round, and "mistakes".
-RANKS_ALL: Final = "ranksAll"
-FINDS_MISTAKES: Final = "findsMistakes"
 
 
 @dataclass(frozen=True)
@@ -18,6 +14,7 @@ class Request:
     """A request for one sum.
 
     subject: "sites" counts the sites with rows, and "copies" those that have the same rows as all others.
+    "totals" and "powers" are described in `totals`.
     "mistakes" counts, for each numeric feature, the sites that have a marker for missing values such as -999, and the
     votes of `own_comparison`. moments: for "mistakes", the published ones of each numeric feature.
     checksum: for "copies", the sum of all sites' checksums. ranges: for "histograms", that of each numeric feature.
@@ -25,7 +22,7 @@ class Request:
     each numeric feature.
     """
 
-    subject: Literal["sites", "copies", "mistakes", "totals", "ranks", "histograms"] = "sites"
+    subject: Literal["sites", "copies", "mistakes", "totals", "powers", "ranks", "histograms"] = "sites"
     checksum: int = 0
     ranges: tuple[tuple[float, float], ...] = ()
     level: int = 0

@@ -20,11 +20,11 @@ from ....workflows.peers import ServerPeers
 from ... import comparison, own_comparison
 from ...sums.cohort import ALL_SITES, Cohort, Query
 from ...sums.tasks import SUM
-from .. import grids, histograms, quantiles, summaries
+from .. import grids, histograms, quantiles, summaries, versions
 from ..state import State
 from ..table_one import layout, markers, pooling
 from . import ranks, release, totals
-from .requests import FINDS_MISTAKES, RANKS_ALL, Request
+from .requests import Request
 
 
 def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
@@ -36,13 +36,13 @@ def server(peers: ServerPeers, s: State, w: Statistics) -> Iterator[State]:
 
 
 def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: StatisticsOptions) -> Details:
-    enrolled = cohort.enrol(Request().encode())
+    versions.require_checks(cohort.enrol(Request().encode()).values())
     _check_sites(cohort, options)
     copies = _add_up(cohort, Request("copies", checksum=cohort.checksums[ALL_SITES]), 1).item()
-    pooled = totals.decode(_add_up(cohort, Request("totals"), totals.count_integers(options)), options)
+    pooled = _ask_for_totals(cohort, options)
     features = release.describe_features(pooled, options, cohort.sites)
     peers.require_accepted(*_find_unlike_types(features))
-    if number == 0 and features and all(each.meta.get(FINDS_MISTAKES) for each in enrolled.values()):
+    if number == 0 and features:
         peers.require_accepted(*_find_mistakes(cohort, features))
 
     tables = []
@@ -54,8 +54,7 @@ def _run_round(peers: ServerPeers, cohort: Cohort, number: int, options: Statist
         peers.require_accepted(*markers.find_lost_categories(options, {ALL_SITES: columns[0]}))
     if number == 1 and features:
         features = _add_histograms(cohort, features, pooled, options)
-        if all(each.meta.get(RANKS_ALL) for each in enrolled.values()):  # else only the histograms bound the quantiles
-            features = _add_quantiles(cohort, features, pooled, options)
+        features = _add_quantiles(cohort, features, pooled, options)
 
     compared = comparison.publish_masked(peers, are_copies=copies == len(cohort.sites))
     return Details(statistics=tuple(features), tables=tuple(tables), comparison=compared)
@@ -70,6 +69,13 @@ def _check_sites(cohort: Cohort, options: StatisticsOptions) -> None:
         raise JobFailed("TooFewRows", f"{what}, but pooled thresholds need {FEWEST_MASKED}; check the sites' data")
     if found < len(cohort.sites):
         cohort.report_empty_sites(f"only {what}; check the sites' data")
+
+
+def _ask_for_totals(cohort: Cohort, options: StatisticsOptions) -> totals.Totals:
+    integers = _add_up(cohort, Request("totals"), totals.count_integers(options))
+    shape = len(options.numeric_features), len(options.groups) or 1, totals.POWERS
+    powers = _add_up(cohort, Request("powers"), *shape) if options.numeric_features else ()
+    return totals.decode(integers, powers, options)
 
 
 def _find_unlike_types(features: Sequence[FeatureStatistics]) -> Iterator[Defect]:

@@ -21,7 +21,7 @@ from ...sums.tasks import ENROL
 from .. import grids, histograms, summaries
 from ..rows import Rows, read_rows
 from . import ranks, totals
-from .requests import FINDS_MISTAKES, RANKS_ALL, Request
+from .requests import Request
 
 
 class Contributor(Member[Request]):
@@ -46,7 +46,7 @@ class Contributor(Member[Request]):
         matrix = _stack(rows)
         self._is_diverse = len(np.unique(matrix, axis=0)) >= summaries.DIVERSE_VALUES
         digest = hashlib.sha256(matrix.tobytes()).digest()
-        super().__init__(config, keyring, Request, digest, requests=5 + 2 * ranks.LEVELS)
+        super().__init__(config, keyring, Request, digest, requests=6 + 2 * ranks.LEVELS)
 
     @override
     def find_objection(self, task: Message, request: Request) -> str:
@@ -65,7 +65,7 @@ class Contributor(Member[Request]):
     def respond(self, task: Message, request: Request) -> Message:
         if task.kind == ENROL.name:
             parts = {ANSWER: opaque(self.introduce().encode())}
-            return self.report_present(task, parts, len(self._rows.groups), **{RANKS_ALL: True, FINDS_MISTAKES: True})
+            return self.report_present(task, parts, len(self._rows.groups), **{summaries.CHECKS_DOMINANCE: True})
         name = f"ranks {request.level}" if request.subject == "ranks" else request.subject
         return self.report_sums(task, name, self._add_up(task.round, request).astype(np.int64))
 
@@ -86,6 +86,8 @@ class Contributor(Member[Request]):
                 return self._find_mistakes(request)
             case "totals":
                 return self._encode_totals()
+            case "powers":
+                return self._encode_powers()
             case "ranks":
                 asked = zip(self._keys[number], request.prefixes, strict=True)
                 return np.array([ranks.count_parts(keys, request.level, each) for keys, own in asked for each in own])
@@ -103,9 +105,15 @@ class Contributor(Member[Request]):
     def _encode_totals(self) -> Block:
         parts = [np.array([np.isnan(self._rows.groups).sum()])]
         for at, feature in enumerate(self._options.features):
-            by_group = [self._rows.select(at, group) for group in range(len(self._options.groups) or 1)]
-            parts.append(totals.encode_feature(feature, by_group))
+            parts.append(totals.encode_feature(feature, self._select_groups(at)))
         return np.concatenate(parts)
+
+    def _encode_powers(self) -> Block:
+        numeric = [at for at, feature in enumerate(self._options.features) if not feature.categories]
+        return np.array([[totals.encode_powers(each.values) for each in self._select_groups(at)] for at in numeric])
+
+    def _select_groups(self, feature: int) -> list[summaries.Column]:
+        return [self._rows.select(feature, group) for group in range(len(self._options.groups) or 1)]
 
 
 def _stack(rows: Rows) -> Block:

@@ -5,11 +5,16 @@ column far from 0 keeps its precision, and a constant has a variance of exactly 
 
 Moments are withheld if nearly all values are equal. A count-min sketch (Cormode, Muthukrishnan, 2005) bounds the count
 of the most frequent value from above, so it can err only towards withholding.
+
+They are also withheld if one value dominates. The sums of third and fourth powers give Σ(x - mean)⁴ of any groups
+together. Its root bounds the largest squared deviation from above, and tightly if that one dominates. The sites could
+count such values instead, but would have to be told the very moments that are to be withheld.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final
@@ -18,7 +23,7 @@ import numpy as np
 
 from ....api.v1alpha1.workflows.statistics import Feature, StatisticsOptions
 from ....tensors.tree import Block
-from ...small_groups import is_small_group
+from ...small_groups import is_dominated, is_small_group
 from ...sums import digits
 from .. import summaries
 from .ranks import sort_keys
@@ -29,6 +34,8 @@ _HASHES: Final = 4
 _BUCKETS: Final = 16
 _MIXERS: Final = (0xFF51AFD7ED558CCD, 0xC4CEB9FE1A85EC53, 1)  # the finalizer of MurmurHash3
 _MOMENTS: Final = 2 * _DIGITS + _HASHES * _BUCKETS
+_POWER_DIGITS: Final = 2 * _DIGITS
+POWERS: Final = 2 * _POWER_DIGITS  # the length of `encode_powers`
 
 
 @dataclass(frozen=True)
@@ -36,12 +43,13 @@ class FeatureTotals:
     """A feature at all sites.
 
     units: of the sites that have values. cells: [groups, states], the numbers of missing values, then of each category
-    or of all numbers. moments: [groups, integers], for `summarize`. A job without groups has one.
+    or of all numbers. moments, powers: [groups, integers], for `summarize`. A job without groups has one.
     """
 
     units: Sequence[str]
     cells: Block
     moments: Block
+    powers: Block
 
     def summarize(self, groups: Sequence[int], min_count: int) -> list[float] | None:
         """Return `summaries.moments` of these groups together, or None if they must be withheld."""
@@ -49,13 +57,17 @@ class FeatureTotals:
         if not count:
             return [0, 0, 0]
         first, second, sketch = np.split(self.moments[list(groups)].sum(axis=0), [_DIGITS, 2 * _DIGITS])
-        total = Fraction(digits.read_integer(first.tolist()), _SCALE)
-        squares = Fraction(digits.read_integer(second.tolist()), _SCALE**2) - total**2 / count
+        third, fourth = np.split(self.powers[list(groups)].sum(axis=0), 2)
+        sums = [Fraction(count), *map(_read_sum, (first, second, third, fourth), (1, 2, 3, 4))]
+        mean = sums[1] / count
+        squares = _shift(sums[:3], -mean)
         most_equal = sketch.reshape(_HASHES, _BUCKETS).max(axis=1).min()
         differing = max(count - most_equal, 1) if squares else 0
         if is_small_group(count, differing, min_count):
             return None
-        return [count, float(total / count), float(squares)]
+        if squares and is_dominated(count, _bound_largest_share(_shift(sums, -mean), squares)):
+            return None
+        return [count, float(mean), float(squares)]
 
 
 @dataclass(frozen=True)
@@ -79,20 +91,32 @@ def encode_feature(feature: Feature, by_group: Sequence[summaries.Column]) -> Bl
     return np.concatenate(parts)
 
 
+def encode_powers(values: Block) -> Block:
+    """Return a site's integers for the sums of third and fourth powers of a numeric feature in one group."""
+    count, mean, squares = summaries.measure_moments(values)
+    unit = math.sqrt(squares) or 1.0  # in which no power underflows
+    higher = [Fraction((((values - mean) / unit) ** power).sum()) * Fraction(unit) ** power for power in (3, 4)]
+    centred = [Fraction(count), Fraction(0), Fraction(squares), *higher]
+    sums = [int(_shift(centred[: power + 1], Fraction(mean)) * _SCALE**power) for power in (3, 4)]
+    return digits.write_integers(sums, _POWER_DIGITS)
+
+
 def count_integers(options: StatisticsOptions) -> int:
     """Return the length of an answer."""
     return 1 + sum(_list_lengths(options))
 
 
-def decode(integers: Block, options: StatisticsOptions) -> Totals:
-    """Return what the sum of the answers stands for."""
+def decode(integers: Block, powers: Iterable[Block], options: StatisticsOptions) -> Totals:
+    """Return what the sums of the answers stand for. powers: [groups, POWERS] for each numeric feature."""
     features = []
+    of_numeric = iter(powers)
     parts = np.split(integers[1:], np.cumsum(_list_lengths(options))[:-1])
     for feature, part in zip(options.features, parts, strict=True):
         units = [unit for at, unit in enumerate(summaries.UNITS) if part[at]]
         by_group = part[len(summaries.UNITS) :].reshape(len(options.groups) or 1, -1)
         states = 1 + len(feature.categories) if feature.categories else 2
-        features.append(FeatureTotals(units, by_group[:, :states], by_group[:, states:]))
+        own_powers = np.empty((len(by_group), 0), np.int64) if feature.categories else next(of_numeric)
+        features.append(FeatureTotals(units, by_group[:, :states], by_group[:, states:], own_powers))
     return Totals(int(integers[0]), features)
 
 
@@ -102,10 +126,25 @@ def _list_lengths(options: StatisticsOptions) -> list[int]:
 
 
 def _encode_moments(values: Block) -> Block:
-    count, mean, squares = map(Fraction, summaries.moments(values, min_count=1))
+    count, mean, squares = map(Fraction, summaries.measure_moments(values))
     total = count * mean * _SCALE
     total_of_squares = (squares + count * mean**2) * _SCALE**2
     return digits.write_integers([int(total), int(total_of_squares)], _DIGITS)
+
+
+def _read_sum(integers: Block, power: int) -> Fraction:
+    return Fraction(digits.read_integer(integers.tolist()), _SCALE**power)
+
+
+def _shift(sums: Sequence[Fraction], offset: Fraction) -> Fraction:
+    """Return Σ(x + offset)ᵖ. sums: Σx⁰ to Σxᵖ."""
+    power = len(sums) - 1
+    return sum((math.comb(power, at) * each * offset ** (power - at) for at, each in enumerate(sums)), Fraction(0))
+
+
+def _bound_largest_share(fourth_powers: Fraction, squares: Fraction) -> float:
+    """Return at least the share of the largest squared deviation in their sum. Both sums are about the mean."""
+    return math.sqrt(min(abs(fourth_powers) / squares**2, Fraction(1)))
 
 
 def _sketch(values: Block) -> Block:
