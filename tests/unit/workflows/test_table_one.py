@@ -214,6 +214,27 @@ def test_no_mean_is_pooled_over_different_units_or_without_a_rare_value():
     assert text.loc["rare, mean (SD)"].tolist() == ["suppressed", "suppressed", "0.500 (0.513)", "suppressed"]
 
 
+@pytest.mark.parametrize("new", [[17] + [0] * 19, [4000, *range(19)]], ids=["rare", "dominant"])
+def test_a_group_has_no_figures_that_leave_out_a_site_because_of_its_values(new):
+    def stays(old, new):
+        return {"icu": [*old, *new], "arm": ["old"] * len(old) + ["new"] * len(new)}
+
+    workflow = job(features=[{"name": "icu", "median": True}], groupBy={"name": "arm", "categories": ["old", "new"]})
+    sites = {"a": stays(range(316), [0] * 36), "b": stays(range(900), new), "c": stays(range(125), [0] * 13)}
+    result = run(workflow, sites, accept=SITES_MAY_DIFFER)
+    numbers, text = read_table(result)
+    assert text["arm = new"].tolist() == ["69", "suppressed", "suppressed"]
+    assert text.SMD["icu, mean (SD)"] == "suppressed"
+    assert numbers.loc["icu, mean (SD)", ["arm = new: mean", "arm = new: SD", "SMD: value"]].isna().all()
+    assert numbers["Overall: mean"]["icu, mean (SD)"] == pytest.approx(
+        pd.concat(map(pd.DataFrame, sites.values())).icu.mean()
+    )
+    assert text["arm = old"]["icu, mean (SD)"].endswith("*")  # b hides it only as a complement
+
+    _, text = read_table(run(workflow, sites | {"b": stays(range(900), new[:4])}, accept=SITES_MAY_DIFFER))
+    assert text["arm = new"]["icu, mean (SD)"] == "0 (0)*"  # b has too few rows, whatever their values
+
+
 def test_constants_do_not_differ_and_disjoint_categories_differ_infinitely():
     sites = {
         name: {"age": [0.1] * n, "smoking": [name] * n, "male": [1] * n} for name, n in (("never", 7), ("former", 30))
@@ -272,6 +293,8 @@ def test_codes_that_are_equal_as_numbers_must_be_text():
         {"sizes": [400, 5, 5]},
         {"ungrouped": "secret"},
         {"entries": []},
+        {"rare": {"0": 1}},
+        {"rare": {"0": [3]}},
         {"entries": [[[5, 0, -1], None, None, None]] * 3},
         {"entries": [[None] * 4, [None, None, None, [10, 9, 1, 0, 0]], [None] * 4]},
         {"entries": [[None] * 4, [None] * 4, [None, None, None, [500, 250, 250]]]},

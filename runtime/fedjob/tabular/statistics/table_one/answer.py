@@ -7,6 +7,7 @@ An answer has these keys; that of a site with fewer than `minCount` rows is empt
 - sizes: number of rows of each group, or None.
 - entries: for each feature, an `Entry` for each group and a last one for the rest of the rows.
 - quantiles: only in a job with medians. By a feature's position, a `Grid` or None for each group, and one for all rows.
+- rare: only if there are any. By a feature's position, those of the groups that lack an entry because of their values.
 
 Before the server tabulates an answer, `protect` adds the key `missing`: that number for each entry, or None.
 """
@@ -26,6 +27,7 @@ from ..missing import is_evident
 from . import suppression
 
 KEY: Final = "table"  # in the meta of a task and of its result
+RARE: Final = "rare"
 Answer = Mapping[str, Any]
 
 
@@ -44,13 +46,17 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
 
     entries = []
     medians = {}
+    rare = {}
     for at, (feature, column) in enumerate(zip(options.features, columns, strict=True)):
         by_group = [column[rows & ~np.isnan(column)] for rows in members]
         if feature.categories:
             found = suppression.count_categories(by_group, shown, len(feature.categories), min_count)
         else:
             evident = [is_evident(len(values), rows, min_count) for values, rows in zip(by_group, counts, strict=True)]
-            found = suppression.compute_moments(by_group, (np.array(shown) & ~np.array(evident)).tolist(), min_count)
+            allowed = (np.array(shown) & ~np.array(evident)).tolist()
+            found = suppression.compute_moments(by_group, allowed, min_count)
+            if withheld := suppression.find_rare_groups(by_group, allowed, min_count):
+                rare[str(at)] = withheld
         entries.append(found if options.groups else found[-1:])
         if feature.median:
             samples = zip([*by_group, np.concatenate(by_group)], found, strict=True)
@@ -62,6 +68,7 @@ def make_answer(options: StatisticsOptions, columns: Sequence[Block], groups: Bl
         "sizes": sizes if options.groups else [],
         "entries": entries,
         **({grids.KEY: medians} if medians else {}),
+        **({RARE: rare} if rare else {}),
     }
 
 
@@ -129,7 +136,15 @@ def find_problem(task: Mapping[str, Any], result: Mapping[str, Any]) -> str:
         return "Table 1: expected no numbers of missing values"
     if not _are_grids(answer.get(grids.KEY, {}), groups):
         return "Table 1: expected ascending quantiles for each group"
+    if not _are_groups(answer.get(RARE, {}), groups):
+        return "Table 1: expected positions of the groups with rare values"
     return ""
+
+
+def _are_groups(rare: Any, groups: int) -> bool:
+    if not (isinstance(rare, dict) and all(isinstance(own, list) for own in rare.values())):
+        return False
+    return all(type(at) is int and 0 <= at < groups for own in rare.values() for at in own)
 
 
 def _are_grids(medians: Any, groups: int) -> bool:

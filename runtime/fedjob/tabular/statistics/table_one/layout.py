@@ -87,7 +87,7 @@ def _list_rows(
         if feature.categories:
             rows += _list_categories(feature, samples, difference)
         else:
-            rows.append(_list_moments(statistics[feature.name], columns, samples, difference))
+            rows.append(_list_moments(statistics[feature.name], at, columns, samples, difference))
         if feature.median:
             rows.append(_list_quartiles(statistics[feature.name], at, columns, means=rows[-1]))
         if any(sample.count < sample.rows for sample in samples):
@@ -169,9 +169,9 @@ def _write_count(sample: Sample, count: int, total: int, *, is_bound: bool = Fal
 
 
 def _list_moments(
-    feature: FeatureStatistics, columns: Sequence[_Column], samples: Sequence[Sample], difference: _Cell
+    feature: FeatureStatistics, at: int, columns: Sequence[_Column], samples: Sequence[Sample], difference: _Cell
 ) -> _Row:
-    """Return the row of a numeric feature. It has no pooled mean where the job's statistics have none."""
+    """Return the row of a numeric feature. It has no figure that leaves out a site because of its values."""
     name = f"{_label(feature)}, mean (SD)"
     reasons = {each.reason for each in feature.left_out}
     if summaries.UNITS_DIFFER in reasons:
@@ -179,8 +179,12 @@ def _list_moments(
     deviation = math.sqrt(samples[0].compute_moments()[1]) if samples[0].count else 0.0
     cells = []
     for column, sample in zip(columns, samples, strict=True):
-        is_biased = summaries.RARE in reasons and sample.is_partial and len(column.answers) > 1
-        cells.append(_SUPPRESSED if is_biased else _write_moments(sample, deviation))
+        lacks_rare_site = summaries.RARE in reasons and sample.is_partial and len(column.answers) > 1
+        if lacks_rare_site or pooling.lacks_rare_values(column.answers, at, column.group):
+            cells.append(_SUPPRESSED)
+            difference = _SUPPRESSED
+        else:
+            cells.append(_write_moments(sample, deviation))
     return _Row(name, cells, difference)
 
 

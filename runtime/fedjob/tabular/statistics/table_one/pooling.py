@@ -8,7 +8,7 @@ from functools import reduce
 from typing import Any
 
 from .. import grids, summaries
-from .answer import Answer, list_entries
+from .answer import RARE, Answer, list_entries
 
 
 @dataclass(frozen=True)
@@ -75,6 +75,11 @@ def pool(answers: Sequence[Answer], feature: int, group: int | None) -> Sample:
     missing = [count for sample in samples for count in sample.missing]
     is_partial = any(sample.is_partial for sample in samples)
     return Sample(entries, sum(sample.rows for sample in samples), is_partial, missing)
+
+
+def lacks_rare_values(answers: Sequence[Answer], feature: int, group: int | None) -> bool:
+    """Return whether a site has withheld a group because of its values. See `select`."""
+    return any(group in answer.get(RARE, {}).get(str(feature), ()) for answer in answers)
 
 
 def collect_grids(answers: Sequence[Answer], feature: int, group: int | None) -> list[tuple[grids.Grid, int]]:

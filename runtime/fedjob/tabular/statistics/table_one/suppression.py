@@ -65,6 +65,14 @@ def compute_moments(by_group: Sequence[Block], shown: Sequence[bool], min_count:
     return select_moments(summarize, shown)
 
 
+def find_rare_groups(by_group: Sequence[Block], shown: Sequence[bool], min_count: int) -> list[int]:
+    """Return the groups that have enough values for an entry, but too few that differ, or one that dominates."""
+    if _summarize(np.concatenate(by_group), min_count) is None:  # the site withholds all, and need not say where
+        return []
+    large = [at for at, values in enumerate(by_group) if shown[at] and len(values) >= min_count]
+    return [at for at in large if _summarize(by_group[at], min_count) is None]
+
+
 def select_moments(summarize: Callable[[Sequence[int]], Entry], shown: Sequence[bool]) -> list[Entry]:
     """Return the entries of a numeric feature. summarize: returns that of some groups together, if it is safe.
 
