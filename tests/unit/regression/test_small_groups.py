@@ -158,19 +158,22 @@ def explain_rejection(rows, family, thresholds, **more):
 
 @pytest.mark.security
 @THRESHOLDS
-@pytest.mark.parametrize("unusual", [1, 3])
+@pytest.mark.parametrize(("unusual", "untreated"), [(1, 0), (3, 0), (1, -2.5), (3, -2.5)])
 @pytest.mark.parametrize(
     ("family", "usual", "own"),
     [("Linear", 0, 17), ("Linear", 120.1, 137), ("Poisson", 0, 2), ("Logistic", 1, 0), ("Cox", 0, 1)],
 )
-def test_the_outcomes_of_the_patients_with_a_dose_must_pass_the_rule(family, usual, own, unusual, thresholds):
+def test_the_outcomes_of_the_patients_with_a_dose_must_pass_the_rule(
+    family, usual, own, unusual, untreated, thresholds
+):
     """With one such patient, the coefficients and their variances give that patient's dose times outcome."""
     rows = draw_rows(np.random.default_rng(0), family).assign(dose=lambda t: (t.index % 5 == 0) * 10 * t.w)
     dosed = rows.index[rows.dose > 0]
     rows.loc[dosed, "y"] = usual
     rows.loc[dosed[:unusual], ["y", "months"]] = own, 1
-    said = explain_rejection(rows, family, thresholds, predictors=[{"name": "dose"}])
-    assert said.startswith("TooFewRows: where 'dose' is not 0, 'y' sets") if unusual < 3 else not said
+    said = explain_rejection(rows.assign(dose=rows.dose + untreated), family, thresholds, predictors=[{"name": "dose"}])
+    baseline = "its most frequent value" if untreated else "0"
+    assert said.startswith(f"TooFewRows: where 'dose' is not {baseline}, 'y' sets") if unusual < 3 else not said
 
 
 @pytest.mark.security

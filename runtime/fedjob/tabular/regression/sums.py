@@ -90,7 +90,7 @@ class Cells:
 
     vetoes: for each of these, the number of sites at which it is no category; see `site.cells`.
     counts: the rows, or the events, that each two of them share, among the rows that affect the fit.
-    dose_contributors: [columns, 2, 3], for the rows in which each column is not 0; see `site.cells`.
+    dose_contributors: [columns, 2, 2, 3], for the rows in which each column differs from a baseline; see `site.cells`.
     """
 
     vetoes: Block
@@ -109,14 +109,14 @@ class Cells:
     @staticmethod
     def count_numbers(terms: int) -> int:
         """Return the length of the flat form."""
-        return 2 * terms + 2 + count_triangle(2 * terms + 2) + 6 * terms
+        return 2 * terms + 2 + count_triangle(2 * terms + 2) + 12 * terms
 
     @classmethod
     def unflatten(cls, numbers: Block, terms: int) -> Cells:
         """Return what `flatten` has written."""
         size = 2 * terms + 2
         vetoes, counts, dose_contributors = np.split(numbers, [size, size + count_triangle(size)])
-        return cls(vetoes, unpack_triangle(counts), dose_contributors.reshape(terms, 2, 3))
+        return cls(vetoes, unpack_triangle(counts), dose_contributors.reshape(terms, 2, 2, 3))
 
 
 @dataclass(frozen=True)

@@ -41,8 +41,8 @@ def explain_small_group(
     if found := _find_small_cell(cohort, sample, table, options, within_sites=within_sites):
         cell, column = found
         return f"within {describe_cell(cell, sample.terms, options)}, {column} {sets_apart}"
-    if term := _find_small_dose(table, sample.terms, options.strictest_count):
-        return f"where {term!r} is not 0, {options.outcome!r} {sets_apart}"
+    if rows := _find_small_dose(table, sample.terms, options.strictest_count):
+        return f"where {rows}, {options.outcome!r} {sets_apart}"
     return ""
 
 
@@ -76,11 +76,14 @@ def _describe_exposure(options: RegressionOptions) -> str:
 
 
 def _find_small_dose(table: Cells, terms: Sequence[str], min_count: int) -> str:
-    """Return a term that is no category, and whose product with the outcome rests on too few rows; or ""."""
+    """Return the rows of a dose among which too few outcomes differ, as a clause; or ""."""
     is_dose = table.vetoes[1 : 1 + len(terms)] > 0
-    contributors = table.dose_contributors.min(axis=2).max(axis=1)  # the better of two lower bounds
-    small = (term for at, term in enumerate(terms) if is_dose[at] and is_small(contributors[at], min_count))
-    return next(small, "")
+    contributors = table.dose_contributors.min(axis=3).max(axis=2)  # the better of two lower bounds
+    for at in np.flatnonzero(is_dose).tolist():
+        for count, baseline in zip(contributors[at], ("0", "its most frequent value"), strict=True):
+            if is_small(count, min_count):
+                return f"{terms[at]!r} is not {baseline}"
+    return ""
 
 
 def list_cells(table: Cells) -> tuple[Cell, ...]:

@@ -6,7 +6,8 @@ form a *category* if their indicator is a combination of the model's columns.
 
 The server combines the categories into *cells*, and asks twice: for each cell's sums, and then for its contributors.
 
-Any other column may be a *dose*, whose product with the outcome rests on the rows in which it is not 0.
+Any other column may be a *dose*, whose product with the outcome rests on the rows in which it differs from
+the value of the untreated. That is 0 or, as in a centered dose, the most frequent value.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def count_contributors(design: Design, request: Request) -> Block:
 
 
 def _count_dose_contributors(design: Design, centres: Block) -> Block:
-    """Return [columns, 2, 3]: counts as in `count_contributors`, among the rows in which each column is not 0.
+    """Return [columns, 2, 2, 3]: counts as in `count_contributors`, among the rows that differ from each `_list_baselines`.
 
     The mean of these rows would tell the server more than the site's checked sums do, so the sides are those of 0, and
     of 1 or a linear model's mean outcome. Counts stop at the threshold for the same reason.
@@ -88,11 +89,19 @@ def _count_dose_contributors(design: Design, centres: Block) -> Block:
         contributes = design.is_compared_event
     centre = centres[len(design.matrix)] if options.family == "Linear" else 1
     counts = [
-        [_count_differing_outcomes(design, contributes & (column != 0), middle) for middle in (0, centre)]
+        _count_differing_outcomes(design, contributes & (column != baseline), middle)
         for column in design.matrix
+        for baseline in _list_baselines(column)
+        for middle in (0, centre)
     ]
     capped: Block = np.minimum(np.array(counts, np.float64), options.strictest_count)
-    return capped
+    return capped.reshape(-1, 2, 2, 3)
+
+
+def _list_baselines(column: Block) -> tuple[float, float]:
+    """Return the values that the untreated may have in a column: 0, and the site's most frequent value."""
+    values, counts = np.unique(column, return_counts=True)
+    return 0, (values[counts.argmax()] if len(values) else 0)
 
 
 def _select_exposures(design: Design, members: Block) -> Block:
