@@ -139,7 +139,7 @@ def new(
 
     Example: `fedjob new my-project --template pytorch`
 
-    From a folder: `fedjob new next-study --template ./last-study`
+    From a folder: `fedjob new next-project --template ./last-project`
     """
     from .new.create import create, listing
 

@@ -153,7 +153,9 @@ def _read_study(job_file: str) -> Description | None:
 def _name_kind(outcome: Outcome) -> str:
     if outcome.has_own_models:
         return "Baseline in which each site trains alone"
-    return "Federated analysis" if outcome.is_analysis else "Federated training"
+    if outcome.is_analysis:
+        return "Federated analysis"
+    return "Federated training" if outcome.status.model.digest or outcome.metrics else "Federated job"
 
 
 def _tiles(outcome: Outcome) -> list[Tile]:
