@@ -17,7 +17,7 @@ from fedjob.api.v1alpha1.fields import Part
 from fedjob.api.v1alpha1.workflows import CLASSES, restore_unset_fields
 from fedjob.jobfile import load
 from fedjob.site_config import Placement, build_site_config
-from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, assign_locally, preview_assignment, requested
+from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, assign_locally, imagined, requested
 
 pytestmark = pytest.mark.usefixtures("_idle_sites")
 JOBS = [load(Path(__file__).parent / "jobfile" / name) for name in ("full.yaml", "private.yaml")]
@@ -88,7 +88,7 @@ NOT_IN_CONFIG = {
 
 def list_assignments():
     return [
-        preview_assignment(job, site.name, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
+        imagined(job, site.name, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
         for job in JOBS
         for site in job.spec.sites
     ]
@@ -209,7 +209,7 @@ def test_no_two_parts_of_a_job_compete_for_a_field_of_the_assignment():
 def test_a_local_assignment_is_that_of_a_hub_with_another_server(job):
     for site in job.spec.sites:
         local = assign_locally(job, site.name, uid="unknown", attempt=1, trust_domain=DEFAULT_HUB)
-        previewed = preview_assignment(job, site.name, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
+        previewed = imagined(job, site.name, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
         own = {"server", "submitter"}
         assert local.model_dump(exclude=own) == previewed.model_dump(exclude=own)
 

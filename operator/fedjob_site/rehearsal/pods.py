@@ -11,7 +11,7 @@ from fedjob.api.config import ServerConfig, text
 from fedjob.api.v1alpha1.policy import DataVolume, DirectPeers, SiteAudit, SiteOutputs, SitePods
 from fedjob.jobfile.machine_values import AUDIT_CLAIM, OUTPUTS_CLAIM, STATE_CLAIM
 from fedjob.trust.approvals.scope import pin_image
-from fedjob.trust.policy.assignment import DEFAULT_IMAGE, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_IMAGE, imagined
 from fedjob.trust.security.spiffe import TRUST_DOMAIN
 from fedjob_operator import names
 from fedjob_operator.controllers.common.manifests.meta import Owner
@@ -40,7 +40,7 @@ class Pod:
 
 def assign(job: FederatedJob, site: str, uid: str, attempt: int) -> SiteJobSpec:
     """Return a site's assignment in a local run, on one node and with the image that would run."""
-    spec = pin_image(preview_assignment(job, site, job.metadata.namespace, TRUST_DOMAIN, DEFAULT_IMAGE))
+    spec = pin_image(imagined(job, site, job.metadata.namespace, TRUST_DOMAIN, DEFAULT_IMAGE))
     local = {
         "job": spec.job.model_copy(update={"uid": uid, "attempt": attempt}),
         "server": spec.server.model_copy(update={"name": "localhost"}),

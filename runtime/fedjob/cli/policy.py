@@ -19,7 +19,7 @@ from ..errors import ConfigError
 from ..jobfile import JobFileError, Override, load, parse_override, resources
 from ..jobfile.load import text_of
 from ..pretrained.pinning import pin_base
-from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
+from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 from .cluster.commands import Files, Include
 from .options import Output, OutputOption, Overrides
 
@@ -179,7 +179,7 @@ def _assignments(job: FederatedJob, site: str | None, namespace: str | None, hub
         raise ConfigError(f"metadata.namespace: {own} conflicts with -n {namespace}; remove one of them")
     sites = _chosen(site, [each.name for each in job.spec.sites])
     try:
-        return [preview_assignment(job, each, namespace or own, hub, image) for each in sites]
+        return [imagined(job, each, namespace or own, hub, image) for each in sites]
     except ValidationError as e:
         wrong = e.errors()[0]
         options = {"trustDomain": "--hub", "namespace": "--namespace", "image": "--default-image"}

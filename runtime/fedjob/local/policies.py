@@ -14,7 +14,7 @@ from ..api import FederatedJob, PolicySpec
 from ..api.v1alpha1.policy import AllowedImage, Check, Origin, Rule
 from ..errors import ConfigError
 from ..trust.policy.allow_list import repository_of
-from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
+from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 
 _READS_SUBMITTER = re.compile(r"\bsubmitter\s*[.\[]")
 log = logging.getLogger("fedjob.local")
@@ -41,7 +41,7 @@ def admit(job: FederatedJob, policies: Mapping[str, PolicyFile]) -> None:
     refusals: dict[tuple[Path, str], list[str]] = {}
     for site, policy in policies.items():
         local = policy.spec.model_copy(update={"rules": tuple(_applicable(each, job) for each in policy.spec.rules)})
-        assignment = preview_assignment(job, site, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
+        assignment = imagined(job, site, job.metadata.namespace, DEFAULT_HUB, DEFAULT_IMAGE)
         verdict = decide(local, assignment, datetime.now(UTC)).verdict
         if verdict.status == "False":
             refusals.setdefault((policy.path, verdict.message), []).append(site)

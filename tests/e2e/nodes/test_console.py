@@ -14,7 +14,7 @@ import yaml
 
 from fedjob.api import FederatedJob
 from fedjob.trust.policy import signing, tokens
-from fedjob.trust.policy.assignment import DEFAULT_HUB, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 from fedjob_operator import names
 from harness.console import browser as browsers
 from harness.console import keycloak as keycloaks
@@ -147,7 +147,7 @@ def describe_study(name, sites, study, script=SCRIPT, image=IMAGE, **spec):
     document = describe_job(name, image, script, sites, study=study, trainer=trainer, **spec)
     [entry] = [each for each in document["spec"]["sites"] if each["name"] == NORTH]
     entry |= {"examples": 800} if "privacy" in spec else {}
-    nonce = tokens.nonce(preview_assignment(FederatedJob.model_validate(document), NORTH, TEAM, DEFAULT_HUB, image))
+    nonce = tokens.nonce(imagined(FederatedJob.model_validate(document), NORTH, TEAM, DEFAULT_HUB, image))
     entry["token"] = KEY.token({"sub": LEAD, "aud": "fedjob", "exp": int(time.time()) + 3600, "nonce": nonce})
     return document
 

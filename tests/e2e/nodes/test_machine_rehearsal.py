@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from fedjob.jobfile import default_image, validate
-from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 from harness.base_folders import write_base
 from harness.machine import daemons, host
 from harness.patience import wait_until
@@ -224,9 +224,7 @@ def test_an_exported_site_job_runs_with_noise_in_the_image_of_its_study(machine)
     trainer = {"files": {"train.py": SCRIPT, "net.py": NET}}
     privacy = {"secureAggregation": "Masks", **NOISE}
     job = machine.write_job(sites="abcde", trainer=trainer, privacy=privacy, model={"initial": {"object": "net:make"}})
-    spec = preview_assignment(validate(job), "d", "team-a", DEFAULT_HUB, DEFAULT_IMAGE).model_dump(
-        mode="json", exclude_none=True
-    )
+    spec = imagined(validate(job), "d", "team-a", DEFAULT_HUB, DEFAULT_IMAGE).model_dump(mode="json", exclude_none=True)
 
     def export(digest):
         study = {"title": "Trial", "scope": {"maxJobs": 2, "pinnedImage": f"{DEFAULT_IMAGE}@{digest}"}}

@@ -17,7 +17,7 @@ from fedjob.server.rounds.membership import JOB_OVER
 from fedjob.trust.approvals.outbound import describe_outbound
 from fedjob.trust.policy import limits
 from fedjob.trust.policy.approval import assignment_digest
-from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 
 NOISED = {
     "model": {"initial": {"path": "model.safetensors"}},
@@ -34,7 +34,7 @@ def job_with(*accept, **fields):
 
 
 def assignment_of(job, site):
-    return preview_assignment(job, site, "team", DEFAULT_HUB, DEFAULT_IMAGE)
+    return imagined(job, site, "team", DEFAULT_HUB, DEFAULT_IMAGE)
 
 
 def read_proposal(failure):

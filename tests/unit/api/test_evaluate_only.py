@@ -12,7 +12,7 @@ from fedjob.jobfile import JobFileError, validate
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.changes import changes
 from fedjob.trust.approvals.outbound import describe_outbound
-from fedjob.trust.policy.assignment import preview_assignment
+from fedjob.trust.policy.assignment import imagined
 from fedjob.trust.policy.decision import decide
 
 TRAINING = [{"name": "a"}, {"name": "b"}]
@@ -27,7 +27,7 @@ def job(**spec: Any) -> FederatedJob:
 
 
 def assignment(of: FederatedJob, site: str) -> SiteJobSpec:
-    return preview_assignment(of, site, "team", "hub", "registry.example/image:1")
+    return imagined(of, site, "team", "hub", "registry.example/image:1")
 
 
 @pytest.mark.parametrize(

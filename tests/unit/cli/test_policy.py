@@ -22,7 +22,7 @@ from fedjob.local.policy_files import for_run
 from fedjob.local.processes import prepared
 from fedjob.local.run import Run
 from fedjob.trust.policy.approval import assignment_digest
-from fedjob.trust.policy.assignment import DEFAULT_HUB, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 from fedjob_operator.controllers.federatedjob.manifests.server import ServerContext
 from fedjob_operator.controllers.federatedjob.manifests.site_job import site_job
 from fedjob_operator.settings import Settings
@@ -145,7 +145,7 @@ def test_a_job_is_judged_as_submit_and_the_hub_would_send_it() -> None:
     assert (code, "code in the job (trainer.files) is not allowed" in out) == (1, True)
     job, settings = loads(JOB), Settings(namespace="hub", runtime_image="i", identity="test")
     written = site_job(ServerContext(job, "unknown", 1, settings, 1), "a", "site-a", forgiven=0, suspend=False)["spec"]
-    made = preview_assignment(job, "a", "default", DEFAULT_HUB, "i")
+    made = imagined(job, "a", "default", DEFAULT_HUB, "i")
     assert made == SiteJobSpec.model_validate({**written, "server": made.server})
 
 

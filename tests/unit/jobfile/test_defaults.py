@@ -5,7 +5,7 @@ import pytest
 from fedjob.api import FederatedJob
 from fedjob.jobfile import JobFileError, defaults, validate
 from fedjob.trust.policy.approval import assignment_digest
-from fedjob.trust.policy.assignment import preview_assignment
+from fedjob.trust.policy.assignment import imagined
 
 STOPS = {"stopWhen": {"metric": "loss", "patienceRounds": 1}}
 WITHHOLDS = {"privacy": {"metrics": "Withhold"}}
@@ -62,7 +62,7 @@ def test_a_job_has_the_defaults_that_it_started_with(status, version):
 
 def test_a_job_that_has_started_keeps_its_settings_and_approvals():
     def digest(job):
-        return assignment_digest(preview_assignment(job, "a", "team", "hub", "image"))
+        return assignment_digest(imagined(job, "a", "team", "hub", "image"))
 
     as_stored = FederatedJob.model_validate(document(STOPS))
     new = validate(document(STOPS))

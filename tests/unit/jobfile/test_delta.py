@@ -4,7 +4,7 @@ import pytest
 
 from fedjob.jobfile import JobFileError, defaults, delta, validate
 from fedjob.privacy.differential_privacy.settings import noise_of
-from fedjob.trust.policy.assignment import preview_assignment, requested
+from fedjob.trust.policy.assignment import imagined, requested
 from fedjob_operator.controllers.federatedjob import decide
 
 
@@ -41,7 +41,7 @@ def test_the_default_follows_the_largest_site(given, expected):
 def test_a_small_site_gets_the_jobs_delta_in_its_assignment():
     job = validate(document(100, 2_000_000))
     assert requested(job.spec, "s0", "image")["privacy"]["differential"]["delta"] == 5e-8
-    assignment = preview_assignment(job, "s0", "team", "hub", "image")
+    assignment = imagined(job, "s0", "team", "hub", "image")
     assert noise_of(assignment.privacy, 1, assignment.examples).delta == 5e-8
 
 

@@ -11,7 +11,7 @@ from fedjob.cluster.catalogs.check import list_objections
 from fedjob.cluster.catalogs.reading import describe_catalog
 from fedjob.jobfile import validate
 from fedjob.trust.policy import ineffective
-from fedjob.trust.policy.assignment import preview_assignment
+from fedjob.trust.policy.assignment import imagined
 from fedjob.trust.policy.decision import decide
 from fedjob.trust.policy.publication import read_publication, write_publication
 from harness.policies import NOW, RULE
@@ -115,6 +115,6 @@ def test_the_check_has_no_false_alarm_and_misses_nothing_that_is_published(share
         job = validate(
             {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": "j"}, "spec": spec}
         )
-        is_refused = decide(policy, preview_assignment(job, "a", "team-a", HUB, ""), NOW).verdict.status == "False"
+        is_refused = decide(policy, imagined(job, "a", "team-a", HUB, ""), NOW).verdict.status == "False"
         outcomes.add((is_refused, any(list_objections(view(policy), job.spec, job.spec.sites[0]))))
     assert outcomes == {(False, False), (True, True), (True, share == 1.0)}

@@ -9,7 +9,7 @@ from typing import Any
 from ...api import FederatedJob, SiteJobSpec
 from ...api.v1alpha1.study import MOST_VALUE_CHARACTERS, MOST_VALUES, MOST_VARIATIONS
 from ...trust.approvals import scope
-from ...trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, preview_assignment
+from ...trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 
 
 def declare_scope(jobs: Sequence[FederatedJob]) -> dict[str, Any]:
@@ -61,7 +61,7 @@ def _assign(jobs: Sequence[FederatedJob], default_image: str) -> list[list[SiteJ
             entries[site.name].add(site.model_dump_json(exclude={"name"}))
     sites = {frozenset(found): name for name, found in entries.items()}.values()
     return [
-        [preview_assignment(job, site, "default", DEFAULT_HUB, default_image) for job in jobs if _has_site(job, site)]
+        [imagined(job, site, "default", DEFAULT_HUB, default_image) for job in jobs if _has_site(job, site)]
         for site in sites
     ]
 

@@ -40,7 +40,7 @@ def requested(spec: JobSpec, site: str, default_image: str, forgiven: int = 0) -
     return document
 
 
-def preview_assignment(job: FederatedJob, site: str, namespace: str, hub: str, default_image: str) -> SiteJobSpec:
+def imagined(job: FederatedJob, site: str, namespace: str, hub: str, default_image: str) -> SiteJobSpec:
     """Return the assignment that a hub would write for a job. Its UID and its server, which no rule reads, are made up.
 
     Raises ValidationError.

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from fedjob.api import FederatedJob
 from fedjob.trust.policy import tokens
-from fedjob.trust.policy.assignment import DEFAULT_HUB, preview_assignment
+from fedjob.trust.policy.assignment import DEFAULT_HUB, imagined
 
 _CURVES: Final = {"secp256r1": "ES256", "secp384r1": "ES384", "secp521r1": "ES512"}
 _PUBLIC: Final = ("crv", "e", "kty", "n", "x", "y")  # the members of a key's thumbprint (RFC 7638)
@@ -82,7 +82,7 @@ def read_key(data: bytes, passphrase: bytes | None = None) -> SigningKey:
 def nonce(job: FederatedJob, site: str) -> str:
     """Return the nonce that a site will expect in the job's token. The job must name its image."""
     assert job.spec.trainer.image is not None
-    return tokens.nonce(preview_assignment(job, site, job.metadata.namespace, DEFAULT_HUB, job.spec.trainer.image))
+    return tokens.nonce(imagined(job, site, job.metadata.namespace, DEFAULT_HUB, job.spec.trainer.image))
 
 
 def misfits(job: FederatedJob) -> Iterator[str]:
