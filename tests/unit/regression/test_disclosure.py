@@ -110,8 +110,8 @@ def test_the_columns_of_a_small_interaction_are_named(rows, more):
 @pytest.mark.parametrize("kind", ["codes", "hinge", "events"])
 def test_the_covariance_is_partly_withheld_if_it_describes_a_few_rows(kind, rows, more):
     table = with_cell(rows)["a"]
-    if kind == "events":
-        table = table.assign(y=table.dialysis, x=table.year, treated=~table.treated * table.years + 1)
+    if kind == "events":  # only the difference of the two terms is a dose, so no single variance reveals it
+        table = table.assign(y=table.dialysis, x=table.age, treated=~table.treated * table.years + table.age)
     else:
         table = table.assign(x=table.dialysis * (2.5 if kind == "codes" else table.years) - 1)
     options = model("treated", "x", family="Poisson" if kind == "events" else "Linear", **more)
