@@ -9,6 +9,7 @@ from typing import Any
 
 from .api.v1alpha1.workflows import CLASSES
 from .api.v1alpha1.workflows.custom import FileWorkflow
+from .base.releases import OLDEST_SUPPORTED
 from .base.sibling_files import Read, find_siblings
 from .tabular.boosted_trees import tasks as boosting_tasks
 from .tabular.boosted_trees.server import algorithm as boosted_trees
@@ -43,6 +44,8 @@ from .workflows import (
 from .workflows.algorithm import Algorithm, AnyAlgorithm, AtSites, from_module
 from .workflows.decentralized import gossip, peer_cross_site, peer_cyclic, split, swarm
 from .workflows.legacy import upgrade_custom
+
+_DISCLOSURE_CHECKS_SINCE = (0, 6)  # an older server could publish one patient's values
 
 WORKFLOWS: dict[str, AnyAlgorithm] = {
     # Averaging
@@ -85,6 +88,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         masked=masked_statistics.server,
         site_tables=select_site_tables,
         upgrade=upgrade_statistics,
+        oldest_server=_DISCLOSURE_CHECKS_SINCE,
     ),
     "BoostedTrees": Algorithm(
         boosted_trees.State,
@@ -101,6 +105,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         sum_tasks.TASK_KINDS,
         masked=partial(regression.server, masked=True),
         site_tables=regression.select_site_tables,
+        oldest_server=_DISCLOSURE_CHECKS_SINCE,
     ),
 }
 
@@ -112,6 +117,12 @@ _AT_SITES = {"CustomAggregator": "Median"}
 def name_at_sites(workflow_type: str) -> str:
     """Return the type whose algorithm the sites of a workflow run."""
     return _AT_SITES.get(workflow_type, workflow_type)
+
+
+def find_oldest_server(workflow_type: str) -> tuple[int, int]:
+    """Return the oldest release whose server the sites of a workflow answer."""
+    algorithm = WORKFLOWS.get(name_at_sites(workflow_type))
+    return algorithm.oldest_server if algorithm else OLDEST_SUPPORTED
 
 
 def algorithm_for(workflow: Mapping[str, Any], code: str, read: Read = lambda _: None) -> AnyAlgorithm:

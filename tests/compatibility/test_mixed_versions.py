@@ -1,4 +1,4 @@
-"""Masks, noise, trees and regression work between the last release and today's code, in the jobs that the release began."""
+"""Masks, noise and trees work between the last release and today's code, in the jobs that the release began."""
 
 import json
 import shutil
@@ -56,9 +56,10 @@ def test_the_model_does_not_depend_on_the_version_of_the_sites(job_file, server,
 
 
 @pytest.mark.nightly
-def test_a_masked_regression_of_the_released_server_does_not_depend_on_the_version_of_a_site(run_mixed):
-    mixed, uniform = (run_mixed("regression.yaml", "release", other_sites) for other_sites in ("a", ""))
-    assert (mixed / "tables.csv").read_bytes() == (uniform / "tables.csv").read_bytes()
+@pytest.mark.parametrize("job_file", ["regression.yaml", "statistics.yaml"])
+def test_a_server_that_lacks_disclosure_checks_is_rejected(job_file, run_mixed):
+    with pytest.raises(AssertionError, match=r"the job's server has fedjob 0\.5.* upgrade the server, and start a new"):
+        run_mixed(job_file, "release", "a")
 
 
 @pytest.mark.nightly

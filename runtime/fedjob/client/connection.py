@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from ..api.config import is_relayed
 from ..api.limits import QUEUED_PACKETS
+from ..base.releases import OLDEST_SUPPORTED
 from ..errors import FedJobError, LocalProtocolError, ReceiveTimeout, RemoteProtocolError, TransportError, ended
 from ..telemetry.counters import ClientCounters
 from ..tensors.safetensors import Encoder
@@ -56,6 +57,7 @@ class ServerConnection:
         *,
         wants_model: bool = False,
         deltas: SiteDeltas | None = None,
+        oldest_server: tuple[int, int] = OLDEST_SUPPORTED,
     ) -> None:
         """Start to connect in the background.
 
@@ -64,12 +66,14 @@ class ServerConnection:
         introduce: Returns `Hello.introduction`.
         wants_model: Whether the site asks for the final model.
         deltas: None if all transfers are plain.
+        oldest_server: The release that the job requires of its server.
         """
         self.counters = ClientCounters()
         self._attempt = attempt
         self._introduce = introduce
         self._wants_model = wants_model
         self._deltas = deltas
+        self._oldest_server = oldest_server
         self._pid = os.getpid()
         self._changes = Changes()
         self._inbox = Inbox()
@@ -262,7 +266,7 @@ class ServerConnection:
 
     def _check_server(self, welcome: wire.Welcome) -> None:
         """Raise RemoteProtocolError if the server's release is not supported, after departing from its job."""
-        why = explain_unsupported_server(welcome)
+        why = explain_unsupported_server(welcome, self._oldest_server)
         if why is None:
             return
         # The site may withhold the script's error, but this text has only the two versions.

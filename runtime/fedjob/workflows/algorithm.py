@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 from ..api import Workflow
+from ..base.releases import OLDEST_SUPPORTED
 from ..model.correction import LocalRule
 from ..model.task_kinds import TaskKind
 from ..telemetry.records import RoundRecord, Table
@@ -77,6 +78,7 @@ class Algorithm(Generic[S, W]):
     site_tables: returns the results that a site may keep of a job without a model. It takes the history, that site and
     all sites. They must reveal no more of other sites than the workflow's `fewest_sites_in_aggregate` promises.
     upgrade: takes the fields of a checkpoint of any release, and the workflow; returns those of today's state.
+    oldest_server: the oldest release whose server a site answers.
     """
 
     state: type[S]
@@ -90,6 +92,7 @@ class Algorithm(Generic[S, W]):
     pool_scores: Pool | None = None
     site_tables: Callable[[Sequence[RoundRecord], str, Sequence[str]], Sequence[Table]] | None = None
     upgrade: Callable[[dict[str, Any], W], dict[str, Any]] = lambda stored, _: stored
+    oldest_server: tuple[int, int] = OLDEST_SUPPORTED
 
 
 AnyAlgorithm = Algorithm[Any, Any]

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ...algorithms import find_oldest_server
 from ...api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
 from ...base import open_files
 from ...errors import FedJobError, IdentityError
@@ -79,6 +80,7 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
         key.introduction if key else lambda _: b"",
         wants_model=outputs is not None and outputs.folder is not None,
         deltas=deltas,
+        oldest_server=find_oldest_server(config.workflow["type"]),
     )
     _configure_logging(config, connection)
     _serve_metrics(config, connection, watcher)

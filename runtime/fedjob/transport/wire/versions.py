@@ -23,6 +23,12 @@ def explain_unsupported_client(hello: wire.Hello, oldest: tuple[int, int] | None
     return explain_unsupported("the training script", hello.version, remedy, oldest or OLDEST_SUPPORTED)
 
 
-def explain_unsupported_server(welcome: wire.Welcome) -> str | None:
-    """Return why a client rejects the server that has sent this; None if its release is supported."""
-    return explain_unsupported("the job's server", welcome.version, "upgrade the server, and resume the job")
+def explain_unsupported_server(welcome: wire.Welcome, oldest: tuple[int, int]) -> str | None:
+    """Return why a client rejects the server that has sent this; None if its release is supported.
+
+    oldest: the release that the job requires.
+    """
+    remedy = "upgrade the server, and resume the job"
+    if oldest > OLDEST_SUPPORTED:
+        remedy = "upgrade the server, and start a new job"  # its stored state is that of the older release
+    return explain_unsupported("the job's server", welcome.version, remedy, oldest)
