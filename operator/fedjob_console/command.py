@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fedjob.api.v1alpha1.names import FEDERATED_JOB, SITE_JOB
+from fedjob.api.v1alpha1.names import FEDERATED_JOB, SITE_CATALOG, SITE_JOB
 from fedjob.base.program import program
 from fedjob.cluster.access import access_review, needs
 from fedjob.cluster.client import Connection
@@ -13,6 +13,8 @@ from .cluster import create_console
 from .login import LinkLogin
 from .serving import serve_on_loopback
 from .sessions import ALL_NAMESPACES, Person
+
+_NOT_LISTABLE = (403, 404)  # the user lacks the permission, or the cluster lacks the kind
 
 
 async def serve(cluster: Connection, port: int, *, all_namespaces: bool) -> None:
@@ -27,7 +29,7 @@ async def serve(cluster: Connection, port: int, *, all_namespaces: bool) -> None
         raise ClusterError(await _explain_failure(cluster, hub_failure, site_failure, has_policy=has_policy))
 
     # A site's administrator may list jobs in the site's namespace too, where there usually are none.
-    shows_hub = hub_failure is None and (all_namespaces or not shows_site or await _has_jobs(cluster))
+    shows_hub = hub_failure is None and (all_namespaces or not shows_site or await _is_team(cluster))
     needed = [*(needs.site_console() if shows_site else ()), *(needs.hub_console() if shows_hub else ())]
     login = LinkLogin(Person(await site.look_up_user(), (namespace,)), f"{program()} console")
     title = "All teams" if all_namespaces else cluster.namespace
@@ -35,16 +37,25 @@ async def serve(cluster: Connection, port: int, *, all_namespaces: bool) -> None
     await serve_on_loopback(console, login, port)
 
 
-async def _has_jobs(cluster: Connection) -> bool:
-    found = await cluster.get(FEDERATED_JOB.path(cluster.namespace), "list the jobs", [("limit", "1")])
-    return bool(found["items"])
+async def _is_team(cluster: Connection) -> bool:
+    """Return whether the user finds a job or a catalog in the namespace. A team has catalogs before its first job."""
+    for kind in (FEDERATED_JOB, SITE_CATALOG):
+        try:
+            found = await cluster.get(kind.path(cluster.namespace), "list jobs and catalogs", [("limit", "1")])
+        except ApiFailure as e:
+            if e.status not in _NOT_LISTABLE:
+                raise
+            continue
+        if found["items"]:
+            return True
+    return False
 
 
 async def _try_listing(cluster: Connection, path: str, what: str) -> ApiFailure | None:
     try:
         await cluster.get(path, f"list {what}", [("limit", "1")])
     except ApiFailure as e:
-        if e.status not in (403, 404):
+        if e.status not in _NOT_LISTABLE:
             raise
         return e
     return None

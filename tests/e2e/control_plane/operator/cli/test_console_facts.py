@@ -9,6 +9,7 @@ import pytest
 from e2e.control_plane.operator.cli.conftest import CLI_SECONDS
 from e2e.control_plane.operator.cli.test_approvals import PATIENT, site  # noqa: F401 - a fixture
 from e2e.control_plane.operator.cli.test_study_approval import IMAGE, PINNED, approve_study
+from e2e.control_plane.operator.conftest import SYSTEM, sites_of
 from fedjob.telemetry.site_record import SiteRecord
 from fedjob.trust.approvals import history, register
 from fedjob_operator import names
@@ -48,7 +49,14 @@ def test_the_story_of_a_study_outlives_its_jobs_and_the_register(site, shared_op
     with open_console(site) as (visitor, link):
         assert "Ended approvals" not in visitor.get(link).text
         assert "Reason: no consent" in visitor.get("inbox?search=17/26").text
-        assert [visitor.get(path).status for path in ("inbox", "studies")] == [200, 404]  # the namespace has no job
+        assert visitor.get("catalog").status == 200  # the namespace has no job, but is also a team's
+
+    for name in sites_of(site.namespace):
+        site.admin.delete(names.FEDERATED_SITE, SYSTEM, name)
+    until("the catalogs to go", lambda: not site.admin.list(names.SITE_CATALOG, site.namespace))
+    with open_console(site) as (visitor, link):
+        visitor.get(link)
+        assert [visitor.get(path).status for path in ("inbox", "studies")] == [200, 404]
 
 
 def test_a_stop_without_the_operator_keeps_its_time_and_the_last_counts(site, start_operator):
@@ -78,7 +86,7 @@ def test_a_stop_without_the_operator_keeps_its_time_and_the_last_counts(site, st
 
         start_operator()
         until("the operator", lambda: site.site_job()["status"].get("progress", {}).get("rounds") == 33)
-        until("the end", lambda: "The site recorded that" in visitor.get(path).text)
+        until("the end", lambda: "The site recorded its end" in visitor.get(path).text)
         until("the record", lambda: "Stopped" in visitor.get("history").text)
     record, _ = json.loads(site.run("approvals", "--history", "-o", "json").stdout)["records"]
     assert record["time"][:19] == site.view()["sent"]["stopped"][:19]
