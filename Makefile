@@ -1,7 +1,7 @@
 # Entry points for development. `make help` lists them.
 VENV   ?= .venv
 PY     := $(VENV)/bin/python
-WHEELS := $(wildcard ../shared/wheels)
+WHEELS := $(if $(wildcard ../shared/wheels/*-cp314-*.whl),../shared/wheels)
 PIPENV := $(if $(WHEELS),PIP_FIND_LINKS="$(abspath $(WHEELS)) $$PIP_FIND_LINKS" PIP_CONSTRAINT=$(abspath $(WHEELS))/constraints.txt)
 unexport PYTHONDONTWRITEBYTECODE  # tests start thousands of processes; each would compile every module
 

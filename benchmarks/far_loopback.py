@@ -7,7 +7,6 @@ own from end to end, and programs run unchanged. The namespace has no name: it v
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import os
 import select
@@ -21,7 +20,6 @@ from pathlib import Path
 
 from link import Conditions, Link
 
-_CLONE_NEWNET = 0x40000000
 _TUNSETIFF, _TUNSETOFFLOAD = 0x400454CA, 0x400454D0
 _TUN_FLAGS = 0x0001 | 0x1000 | 0x4000  # IFF_TUN, IFF_NO_PI, IFF_VNET_HDR
 _OFFLOADS = 0x01 | 0x02  # TUN_F_CSUM, TUN_F_TSO4: no checksums and packets of 64 KiB, so that Python keeps up
@@ -71,15 +69,12 @@ def far_loopback(
 
 @contextlib.contextmanager
 def _namespace() -> Iterator[None]:
-    libc = ctypes.CDLL(None, use_errno=True)  # os.unshare requires Python 3.12
     with Path("/proc/thread-self/ns/net").open("rb") as home:
-        if libc.unshare(_CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+        os.unshare(os.CLONE_NEWNET)
         try:
             yield
         finally:
-            if libc.setns(home.fileno(), _CLONE_NEWNET):
-                raise OSError(ctypes.get_errno(), "cannot leave the network namespace")
+            os.setns(home, os.CLONE_NEWNET)
 
 
 def _configure(device: int, conditions: Conditions, crossing: Sequence[str]) -> None:

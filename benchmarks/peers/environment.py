@@ -68,7 +68,7 @@ def _requirements(folder: Path, peer: str, extra: str, unbound: tuple[str, ...])
 
 def _pip(folder: Path, *arguments: str) -> None:
     variables = dict(os.environ)
-    if WHEELS.is_dir():
+    if any(WHEELS.glob("*-cp314-*.whl")):
         variables["PIP_FIND_LINKS"] = f"{WHEELS} {variables.get('PIP_FIND_LINKS', '')}".strip()
         variables["PIP_CONSTRAINT"] = str(WHEELS / "constraints.txt")
     command: list[str | Path] = [

@@ -1,6 +1,6 @@
 module fedjob.dev/hack/kubernetes
 
-go 1.25.0
+go 1.27.0
 
 require k8s.io/kubernetes v1.35.4
 

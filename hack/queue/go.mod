@@ -1,6 +1,6 @@
 module fedjob.dev/hack/queue
 
-go 1.26.0
+go 1.27.0
 
 require sigs.k8s.io/kueue v0.17.0
 

@@ -1,6 +1,6 @@
 module fedjob.dev/hack/storage
 
-go 1.26.0
+go 1.27.0
 
 require github.com/rancher/local-path-provisioner v0.0.30
 

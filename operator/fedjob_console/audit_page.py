@@ -69,7 +69,7 @@ class AuditPage:
         """Return a reading of the log and a sum over it; None if the log cannot be read, or not at once."""
         try:
             audit = await asyncio.wait_for(self._read(), _PATIENCE_SECONDS)
-        except (ApiFailure, ClusterError, FedJobError, OSError):  # a timeout too
+        except ApiFailure, ClusterError, FedJobError, OSError:  # a timeout too
             return None
         return audit, await asyncio.to_thread(add_up, audit)
 

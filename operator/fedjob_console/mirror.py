@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from fedjob.api.v1alpha1.names import Kind
 from fedjob.cluster.client import Connection
@@ -15,7 +15,6 @@ from fedjob.cluster.watch import watch
 
 log = logging.getLogger(__name__)
 
-_Item = TypeVar("_Item")
 _PAGE_SIZE: Final = "100"
 _WATCH_SECONDS: Final = 20  # also bounds how long a dead connection goes unnoticed
 _PAUSE_SECONDS: Final = 0.5
@@ -23,19 +22,19 @@ _RETRY_SECONDS: Final = 3.0
 
 
 @dataclass
-class Mirror(Generic[_Item]):
+class Mirror[Item]:
     """namespace: "" for all. convert: returns what to keep of an object."""
 
     cluster: Connection
     kind: Kind
     namespace: str
-    convert: Callable[[Mapping[str, Any]], _Item]
-    _items: dict[str, _Item] = field(default_factory=dict)  # by UID
+    convert: Callable[[Mapping[str, Any]], Item]
+    _items: dict[str, Item] = field(default_factory=dict)  # by UID
     _error: Exception | None = None
     _has_tried: asyncio.Event = field(default_factory=asyncio.Event)
     _task: asyncio.Task[None] | None = None
 
-    async def read(self) -> Collection[_Item]:
+    async def read(self) -> Collection[Item]:
         """Return the objects. The first call starts the watch. Raises ClusterError and ApiFailure while that fails."""
         if self._task is None:
             self._task = asyncio.create_task(self._follow())
@@ -60,7 +59,7 @@ class Mirror(Generic[_Item]):
 
     async def _list(self) -> str:
         """Replace the objects, and return their resource version."""
-        items: dict[str, _Item] = {}
+        items: dict[str, Item] = {}
         token = ""
         while True:
             query = [("limit", _PAGE_SIZE), ("continue", token)]

@@ -5,20 +5,18 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 from urllib.parse import urlencode
 
 from fedjob.api.limits import CONSOLE_ROWS
 
-_Item = TypeVar("_Item")
 _MOST_SEARCH_CHARACTERS = 200
 
 
 @dataclass(frozen=True)
-class Page(Generic[_Item]):
+class Page[Item]:
     """first: position of the first item, from 1. total: items of all pages. previous, following: links, or ""."""
 
-    items: Sequence[_Item]
+    items: Sequence[Item]
     first: int
     total: int
     previous: str
@@ -30,7 +28,7 @@ def read_search(query: Mapping[str, str]) -> str:
     return query.get("search", "")[:_MOST_SEARCH_CHARACTERS].strip()
 
 
-def select_page(items: Sequence[_Item], query: Mapping[str, str], parameter: str = "page") -> Page[_Item]:
+def select_page[Item](items: Sequence[Item], query: Mapping[str, str], parameter: str = "page") -> Page[Item]:
     """Return the page whose number a parameter has, or the nearest one."""
     size = CONSOLE_ROWS.value
     last = max(math.ceil(len(items) / size), 1)

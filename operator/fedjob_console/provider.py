@@ -236,7 +236,7 @@ class Provider:
             raise ProviderError(f"{url} answers {reply.status}")
         try:
             answer = json.loads(content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return reply.status, {}
         return reply.status, answer if isinstance(answer, dict) else {}
 

@@ -170,7 +170,7 @@ class TeamLogin:
             identity = await self.provider.refresh(expired.refresh_token)
         except ProviderError as e:
             raise _describe_outage(e) from e
-        except (GrantRefusedError, InvalidToken):
+        except GrantRefusedError, InvalidToken:
             return None
         return self._prove(identity) if identity.subject == expired.subject else None
 

@@ -104,7 +104,7 @@ class _Port:
         for _ in range(_ACCEPTS):
             try:
                 accepted, _ = self.listener.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 return
             except OSError as e:  # out of file descriptors or memory
                 log.warning("cannot accept a connection: %s; retrying", e, extra={"peer": "any"})

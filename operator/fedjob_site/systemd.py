@@ -48,7 +48,7 @@ def ask(*command: str) -> str | None:
     """Return the output of one of systemd's commands, None if it fails."""
     try:
         done = subprocess.run(command, input=b"", capture_output=True, timeout=_ANSWER_SECONDS, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     return os.fsdecode(done.stdout)
 

@@ -135,7 +135,7 @@ def partition(
     site: int | str | None = None,
     sites: int | Sequence[str] | None = None,
     seed: int | None = None,
-) -> "NDArray[np.int64]":
+) -> NDArray[np.int64]:
     """Return this site's rows of a dataset that all sites of an experiment share: positions, int64, in random order.
 
     Sites that pass the same arguments get disjoint parts, which cover all rows. It works before `init`, too.
@@ -198,7 +198,7 @@ def get_data_sites() -> list[str]:
     return sorted(job.sites if is_in_memory else data_sites() or [job.site])
 
 
-def fold(ids: Any, k: int, *, seed: int = 0) -> "NDArray[np.int64]":
+def fold(ids: Any, k: int, *, seed: int = 0) -> NDArray[np.int64]:
     """Return the fold of each row for k-fold cross-validation: int64, from 0 to k - 1. It works outside a job, too.
 
     The fold follows from a hash of the ID. So all rows of one person are in one fold, at every site and in every
@@ -230,7 +230,7 @@ def read_table(
     skip_lines: Sequence[int] = (),
     all_rows: bool = False,
     max_bytes: int | None = None,
-) -> "pd.DataFrame":
+) -> pd.DataFrame:
     """Return a CSV file, an Excel workbook or a Parquet file as a pandas DataFrame. Needs the extra `tables`.
 
     Numbers are float64, with NaN where one is missing. It works before `init`, and outside a job.
@@ -350,7 +350,7 @@ def load(model: Any, path: str | os.PathLike[str], include: Sequence[str] = ()) 
     final_model.load(model, path, include)
 
 
-def load_trees(path: str | os.PathLike[str]) -> "Trees":
+def load_trees(path: str | os.PathLike[str]) -> Trees:
     """Return the model of a `BoostedTrees` job, with `predict`, `save`, `features` and `importance`.
 
     path: its model.safetensors or best.safetensors, or the folder of its run or its export.
@@ -374,7 +374,7 @@ def run(
     resume: bool = False,
     in_place: bool = False,
     policy: str | os.PathLike[str] | Mapping[str, str | os.PathLike[str]] | None = None,
-) -> "CompleteRun":
+) -> CompleteRun:
     """Run a job on this machine, as `fedjob run` does, and return its model and history.
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
@@ -407,8 +407,8 @@ def run(
 
 
 def compare(
-    runs: "Iterable[RunOrFolder] | Mapping[str, RunOrFolder] | os.PathLike[str]", *, over: Sequence[str] = ()
-) -> "ComparedRuns":
+    runs: Iterable[RunOrFolder] | Mapping[str, RunOrFolder] | os.PathLike[str], *, over: Sequence[str] = ()
+) -> ComparedRuns:
     """Compare runs, as `fedjob report` does. A notebook shows the result as a picture of their curves.
 
     runs: results of `fedjob.run` or paths of run folders, in a list, or in a dict whose keys are their labels;

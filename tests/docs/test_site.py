@@ -20,7 +20,6 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What `make docs` makes: pages/ and site/. A broken link, image or anchor ends the build."""
-    pytest.importorskip("zensical", reason="needs Python 3.11.5 or later")
     made = tmp_path_factory.mktemp("docs")
     command = [str(ROOT / "hack" / "docs"), str(Path(sys.executable).parent), str(made)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)

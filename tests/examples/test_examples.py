@@ -57,7 +57,7 @@ def test_every_site_computes_the_same_mnist_split(mnist):
     test, parts = data.split(digits, 3, seed=0, alpha=0.3)
     again, again_parts = data.split(digits, 3, seed=0, alpha=0.3)
     assert np.array_equal(test, again)
-    assert all(map(np.array_equal, parts, again_parts))
+    assert all(map(np.array_equal, parts, again_parts, strict=True))
     other, _ = data.split(digits, 3, seed=1, alpha=0.3)
     assert not np.array_equal(test, other)
 

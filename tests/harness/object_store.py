@@ -55,7 +55,7 @@ def object_store(folder: Path) -> Iterator[str]:
             if not client.list_buckets()["Buckets"]:
                 client.create_bucket(Bucket=BUCKET)
             client.put_object(Bucket=BUCKET, Key="probe", Body=bytes(1 << 20))
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 

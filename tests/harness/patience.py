@@ -10,14 +10,12 @@ import math
 import os
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 SCALE = float(os.environ.get("TIMEOUT_SCALE", "1"))
 PATIENCE_SECONDS = 60.0  # only reached after a failure
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T], seconds: float = PATIENCE_SECONDS, pause: float = 0.005, *, scaled: bool = True
 ) -> T:
     """Return what `condition` returns, once that is true. Raises AssertionError at the deadline."""

@@ -34,7 +34,7 @@ def _parts(**more: Any) -> dict[str, Any]:
 def venv(tmp_path: Path) -> Path:
     """An environment with the same packages."""
     for name, version in (("PyYAML", "6.0.3"), ("pip", "26.0")):
-        folder = tmp_path / "venv" / "lib" / "python3.11" / "site-packages" / f"{name}-{version}.dist-info"
+        folder = tmp_path / "venv" / "lib" / "python3.14" / "site-packages" / f"{name}-{version}.dist-info"
         folder.mkdir(parents=True)
         (folder / "METADATA").write_text(f"Metadata-Version: 2.4\nName: {name}\nVersion: {version}\n")
     return tmp_path / "venv"
@@ -105,7 +105,7 @@ def test_an_invalid_or_incomplete_sbom_fails_the_build(
     assert fault in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("base", ["", "docker.io/library/python:3.11-slim-bookworm"])
+@pytest.mark.parametrize("base", ["", "docker.io/library/python:3.14-slim-trixie"])
 def test_a_release_requires_a_base_image_with_a_digest(base: str) -> None:
     environment = {**os.environ, "RELEASE": "1"} | ({"BASE": base} if base else {})
     done = subprocess.run(

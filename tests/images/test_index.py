@@ -34,7 +34,7 @@ def uv(*arguments: str) -> str:
 def test_the_index_has_all_files_of_a_lock(name: str) -> None:
     lock = f"images/{name}.txt"
     told = uv(
-        "compile", "--universal", "--python-version=3.11", "--generate-hashes", "--no-annotate", "--no-header", lock
+        "compile", "--universal", "--python-version=3.14", "--generate-hashes", "--no-annotate", "--no-header", lock
     )
     found = set(HASH.findall(told))
     assert found
@@ -49,5 +49,5 @@ def test_each_pin_has_a_wheel_and_pinned_dependencies(name: str, machine: str, t
     beside = ["--requirements=images/runtime/torch-cuda.txt"] if name == "runtime/requirements" else []  # for Opacus
     uv(
         "install", "--dry-run", "--require-hashes", "--only-binary=:all:", f"--python-platform={machine}-manylinux_2_28",
-        "--python-version=3.11", f"--target={tmp_path}", f"--requirements=images/{name}.txt", *beside,
+        "--python-version=3.14", f"--target={tmp_path}", f"--requirements=images/{name}.txt", *beside,
     )  # fmt: skip

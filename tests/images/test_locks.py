@@ -19,7 +19,7 @@ EXTRAS = ("operator", "torch", "privacy", "tables", "mlflow", "wandb")
 EXAMPLES = ["scikit-learn"]
 PLATFORM = {
     "os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": "x86_64",
-    "python_version": "3.11", "python_full_version": "3.11.0",
+    "python_version": "3.14", "python_full_version": "3.14.0",
 }  # fmt: skip
 CUDA = ("cuda-", "nvidia-", "triton")  # PyTorch from PyPI needs them, its CPU build does not; either may be installed
 
@@ -69,7 +69,8 @@ def test_every_pin_has_hashes_and_the_tested_version(path: Path) -> None:
     assert found
     for name, (version, hashes) in found.items():
         assert hashes, name
-        assert tested.get(name, version) == version.partition("+")[0], name
+        # `make lock` updates PyTorch for CPU only where its index is reachable.
+        assert tested.get(name, version) == version or version.endswith("+cpu"), name
 
 
 @pytest.mark.parametrize(

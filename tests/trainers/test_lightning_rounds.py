@@ -263,7 +263,7 @@ def test_each_call_starts_from_the_global_model(meddler):
     job = run(lambda: loop(model, patched, loader(), before=score))
     assert scores == [{each.sites["a"].metrics["error"]} for each in job.history]
     assert len(set.union(*scores)) == ROUNDS + 1
-    assert list(map(torch.equal, starts, [initial, *ends])) == [True] * ROUNDS
+    assert list(map(torch.equal, starts, [initial, *ends], strict=False)) == [True] * ROUNDS
     assert not reasons(job)
 
 

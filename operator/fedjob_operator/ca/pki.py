@@ -97,7 +97,7 @@ class Authority:
         for trusted in x509.load_pem_x509_certificates(self.bundle):
             try:
                 certificate.verify_directly_issued_by(trusted)
-            except (ValueError, TypeError, InvalidSignature):
+            except ValueError, TypeError, InvalidSignature:
                 continue
             return True
         return False

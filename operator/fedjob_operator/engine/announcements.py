@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from fedjob.api.limits import WEBHOOK_MESSAGES
 from fedjob.api.v1alpha1.policy import MOST_ANNOUNCED, Webhook
@@ -54,10 +54,7 @@ class Item(Protocol):
         """Whether it is settled enough to be announced."""
 
 
-T = TypeVar("T", bound=Item)
-
-
-class Outbox(Generic[T]):
+class Outbox[T: Item]:
     """Decides when a webhook's next message is due. announced: the requests that need none. clock: monotonic seconds."""
 
     def __init__(self, announced: Iterable[str], clock: Callable[[], float] = time.monotonic) -> None:
@@ -158,7 +155,7 @@ class Announcements:
         raw = self.store.raw(names.SITE_POLICY.name, namespace, POLICY_NAME) or {}
         try:
             webhook = Webhook.model_validate(raw["spec"]["webhook"], by_name=False)
-        except (KeyError, ValueError):  # none, or one of a later version
+        except KeyError, ValueError:  # none, or one of a later version
             webhook = Webhook()
         if webhook.secret is None:
             self._sites.pop(namespace, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ..resources.keys import Key
 from ..resources.observed import Certificate, Child, Raw
@@ -30,14 +30,11 @@ class Snapshot(Protocol):
         """The certificate that was issued for it."""
 
 
-S = TypeVar("S", bound=Snapshot)
-
-
 async def _nothing(_: Key) -> None:
     """The API server deletes what a resource owns in its own namespace."""
 
 
-async def _as_it_is(seen: S) -> S:
+async def _as_it_is[S: Snapshot](seen: S) -> S:
     return seen
 
 
@@ -54,7 +51,7 @@ async def _nothing_more(_key: Key, _seen: object, _plan: Plan) -> None:
 
 
 @dataclass(frozen=True)
-class Controller(Generic[S]):
+class Controller[S: Snapshot]:
     """A kind of resource, as the hooks that a reconcile calls.
 
     observe: Returns the snapshot of a key, or None if the resource is gone.

@@ -102,7 +102,7 @@ def _create_context(authorities: str) -> ssl.SSLContext:
     try:
         if authorities:  # a bundle's comments need not be ASCII
             context.load_verify_locations(cadata=authorities.encode("ascii", errors="ignore").decode())
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise WebhookError(f"the key {_CA_KEY} of the webhook's Secret has no certificate in PEM") from None
     return context
 

@@ -23,11 +23,9 @@ import heapq
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from fedjob.api.backoff import backoff_seconds
-
-K = TypeVar("K", bound=Hashable)
 
 
 class Gauges(Protocol):
@@ -44,7 +42,7 @@ class Gauges(Protocol):
 
 
 @dataclass
-class _Due(Generic[K]):
+class _Due[K: Hashable]:
     when: float
     order: int
     key: K
@@ -54,7 +52,7 @@ class _Due(Generic[K]):
 
 
 @dataclass
-class WorkQueue(Generic[K]):
+class WorkQueue[K: Hashable]:
     """A queue of keys. clock: monotonic seconds. jitter: returns a random factor around 1 for each back-off."""
 
     clock: Callable[[], float]
@@ -114,7 +112,6 @@ class WorkQueue(Generic[K]):
                 return key  # `_news` stays set for the other workers, as more keys may wait
             self._news.clear()
             timeout = max(self._later[0].when - self.clock(), 0.0) if self._later else None
-            # Not `asyncio.wait_for`: before Python 3.12, it swallows a cancellation that coincides with the event.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(timeout):
                     await self._news.wait()

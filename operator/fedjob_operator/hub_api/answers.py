@@ -49,7 +49,7 @@ async def body(request: web.Request, most: int) -> bytes:
                     raise Refusal(413, "TooLarge", f"a request may have {most} bytes")
     except TimeoutError:
         raise Refusal(408, "TooSlow", f"the request took more than {seconds} s") from None
-    except (web.RequestPayloadError, HttpProcessingError):
+    except web.RequestPayloadError, HttpProcessingError:
         raise Refusal(400, "Malformed", "the body is not valid HTTP") from None
     return bytes(text)
 

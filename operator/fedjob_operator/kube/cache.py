@@ -19,7 +19,6 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import TypeVar
 
 from fedjob.api.limits import UNDECIDED_JOBS
 from fedjob.api.v1alpha1.adoption import job_uid
@@ -82,8 +81,6 @@ POLICY_NAME = "default"
 GONE = "9999"  # in place of the creation time of a deleted namespace: later than that of any object
 _MOST_DELETED_JOBS = 4096
 _MOST_DELETED_PODS = 16  # that are remembered per Job
-
-R = TypeVar("R", bound=Record)
 
 
 @dataclass(slots=True)
@@ -651,7 +648,7 @@ class Store:
         jobs = self._of_kind[names.FEDERATED_JOB.name]
         return tuple(Key(HUB, p[1], p[2]) for p in jobs if p[1] == space or here & self._wanted(p))
 
-    def _records(self, kind: type[R], places: Iterable[Place]) -> tuple[R, ...]:
+    def _records[R: Record](self, kind: type[R], places: Iterable[Place]) -> tuple[R, ...]:
         found = (self._objects[place].record for place in places)
         return tuple(record for record in found if isinstance(record, kind))
 

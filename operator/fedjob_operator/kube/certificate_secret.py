@@ -46,7 +46,7 @@ def read(raw: Raw) -> Certificate | None:
     data: Mapping[str, str] = raw.get("data") or {}
     try:
         return describe(base64.b64decode(data[CERT]), base64.b64decode(data[CA]))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -242,6 +242,6 @@ def read_error(code: int, text: bytes, retry_after: str, what: str) -> ApiError:
     try:
         said = json.loads(text)
         reason, message = str(said.get("reason", "")), str(said.get("message", ""))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         reason, message = "", text[:200].decode(errors="replace")
     return ApiError(code, reason, message, what, float(retry_after) if retry_after.isdecimal() else 0.0)

@@ -75,7 +75,7 @@ def parse(entry: str, pem: bytes) -> ec.EllipticCurvePrivateKey:
     """Parse an entry of the Secret. Raises NoSiteKeyError, without the entry's content."""
     try:
         key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
         raise NoSiteKeyError(INVALID, f"{entry} is missing or invalid, expected an unencrypted P-256 key in PEM")

@@ -52,13 +52,13 @@ def read(message: str) -> FinalReport | None:
         said = json.loads(message)
         progress = Progress.model_validate(said["progress"])
         model = FinalModel.model_validate(said["model"]) if "model" in said else None
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return None
     if progress.state is None or progress.completed_rounds is None:
         return None
     try:
         metrics = tuple({m.name: m for m in map(Metric.model_validate, said["metrics"])}.values())
-    except (ValidationError, KeyError, TypeError):
+    except ValidationError, KeyError, TypeError:
         return FinalReport(progress, model, None, _read_values(said))
     return FinalReport(progress, model, metrics, _read_values(said))
 

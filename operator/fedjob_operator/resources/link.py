@@ -12,7 +12,7 @@ Read a message with `parse`, which bounds the cost of an invalid one.
 from __future__ import annotations
 
 import contextlib
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
@@ -43,9 +43,6 @@ class Message(BaseModel):
     )
 
 
-M = TypeVar("M", bound=Message)
-
-
 def check_values(text: bytes, most: int) -> None:
     """Raise ValueError if JSON has more than about `most` values. Unlike parsing, this takes little time and memory."""
     unescaped = text.replace(b"\\\\", b"").replace(b'\\"', b"")
@@ -56,7 +53,7 @@ def check_values(text: bytes, most: int) -> None:
     raise ValueError(f"more than {most} JSON values")
 
 
-def parse(kind: type[M], text: bytes, most_values: int) -> M:
+def parse[M: Message](kind: type[M], text: bytes, most_values: int) -> M:
     """Return a message from another party. Raises ValueError with one printable line."""
     check_values(text, most_values)
     try:

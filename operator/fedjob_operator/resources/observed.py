@@ -774,7 +774,7 @@ def _last_words(end: Raw) -> tuple[str, str]:
     try:
         said = json.loads(text)
         return one_line(str(said["reason"])), one_line(str(said["message"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return "", one_line(last_error(text))
 
 

@@ -28,5 +28,5 @@ def pruned_fields(raw: Raw, matters: Callable[[FieldPath], bool]) -> list[str]:
     try:
         paths = filter(matters, null_paths(json.loads(text)))
         return [f"{dotted(path)}: {_DROPPED}" for path in islice(paths, _MOST_FIELDS)]
-    except (ValueError, RecursionError):  # anyone who may write the object may write the annotation
+    except ValueError, RecursionError:  # anyone who may write the object may write the annotation
         return []

@@ -46,7 +46,7 @@ def _read_quota(message: str) -> Shortage | None:
     limited = _read_amounts(found[2])
     try:
         can_fit = all(number(amount) <= number(limited[name]) for name, amount in requested.items())
-    except (KeyError, ValueError):  # a site in another cluster may report any text
+    except KeyError, ValueError:  # a site in another cluster may report any text
         return None
     if not can_fit:
         return None

@@ -43,7 +43,7 @@ def job_uid(given: Assignment) -> str | None:
     """Return the UID of an assignment's job, None if it has no valid one."""
     try:
         return _UID.validate_python(given.spec["job"]["uid"])
-    except (KeyError, TypeError, ValidationError):
+    except KeyError, TypeError, ValidationError:
         return None
 
 

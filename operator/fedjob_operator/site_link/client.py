@@ -147,7 +147,7 @@ class HubClient:
             shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
             writer.close()
             return x509.load_der_x509_certificate(shown)
-        except (OSError, TimeoutError, ValueError, x509.InvalidVersion):
+        except OSError, TimeoutError, ValueError, x509.InvalidVersion:
             return None
 
 

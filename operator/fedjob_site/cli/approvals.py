@@ -10,7 +10,6 @@ import shlex
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from fedjob.cluster.sites.site import Site
 from fedjob.errors import FedJobError
@@ -28,7 +27,6 @@ from ..home import NAMESPACE, Home, find_default_home
 from ..store.database import Database
 from .job_files import AuditSources
 
-_Result = TypeVar("_Result")
 _MANAGER = "fedjob-cli"
 
 
@@ -44,10 +42,10 @@ class MachinePlace:
 
     home: Home
 
-    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:  # noqa: ARG002
+    def run[Result](self, work: Callable[[Site], Awaitable[Result]], *, decides: bool = False) -> Result:  # noqa: ARG002
         """See `Place.run`. The account of the site may do everything."""
 
-        async def work_on(database: Database) -> _Result:
+        async def work_on(database: Database) -> Result:
             return await work(MachineSite(self.home, database))
 
         with contextlib.closing(self.home.open_database()) as database:
@@ -120,7 +118,7 @@ class MachineSite:
     def _list_folders(self) -> dict[str, str]:
         try:
             return {claim: str(path) for claim, path in self.home.read_config().claims.items()}
-        except (FedJobError, JobFileError, OSError):  # a denial must work without the settings
+        except FedJobError, JobFileError, OSError:  # a denial must work without the settings
             return {}
 
     async def require_site(self, policy: StoredPolicy) -> None:

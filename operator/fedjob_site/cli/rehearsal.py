@@ -93,7 +93,7 @@ async def _answer(request: _Request) -> list[Finding]:
     config = configuration.parse(request.text, "site.yaml", home.path)
     try:
         before = home.read_config()
-    except (FedJobError, JobFileError):
+    except FedJobError, JobFileError:
         before = None
     try:
         findings = await checks.check_machine(config, home, before, request.queue_seconds)

@@ -114,7 +114,7 @@ class Apptainer:
         try:
             found = json.loads(record.read_bytes())
             record.touch()  # for the cleanup of unused images
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return Image(str(file), found["workingFolder"]) if file.exists() else None
 
@@ -159,6 +159,6 @@ async def _read_working_folder(file: Path) -> str:
     for number in _JSON_OBJECT.findall(await call("apptainer", "sif", "list", str(file))):
         try:
             return str(json.loads(await call("apptainer", "sif", "dump", number, str(file)))["WorkingDir"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             continue
     return ""

@@ -14,7 +14,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from fedjob.api.backoff import backoff_seconds
 from fedjob.base.files import make_folder
@@ -40,7 +40,6 @@ from .volumes import MissingError, Volumes
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _MANAGER: Final = f"{names.GROUP}/launcher"
 _TICK_SECONDS: Final = 0.5
 _RETRY_SECONDS: Final = 5.0
@@ -192,7 +191,7 @@ class PodRun:
         launch = describe_launch(name_container(self._uid), self._spec, image, binds, machine.volumes)
         return machine.engine.describe(replace(launch, gpus=gpus), self._folder)
 
-    async def _unless_deleted(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _unless_deleted[T](self, work: Coroutine[Any, Any, T]) -> T:
         task = asyncio.ensure_future(work)
         try:
             while not (await asyncio.wait([task], timeout=_TICK_SECONDS))[0]:

@@ -5,7 +5,7 @@ Any other field or value is an error, so a restriction that the controller adds 
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field, ValidationError
 
@@ -18,8 +18,7 @@ CPU, MEMORY, DISK = "cpu", "memory", "ephemeral-storage"
 GPU: Final = "nvidia.com/gpu"
 RESOURCES: Final = (CPU, MEMORY, DISK, GPU)
 
-T = TypeVar("T")
-_List = Annotated[tuple[T, ...], Field(strict=False)]
+type _List[T] = Annotated[tuple[T, ...], Field(strict=False)]
 _Amounts = dict[Literal["cpu", "memory", "ephemeral-storage", "nvidia.com/gpu"], str]
 
 

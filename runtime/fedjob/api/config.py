@@ -14,7 +14,7 @@ import ctypes
 import json
 import os
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import (
     BaseModel,
@@ -41,7 +41,6 @@ from .v1alpha1.privacy import PeerKey, has_keys
 from .v1alpha1.traits import Traits
 from .v1alpha1.workflows import traits_of
 
-T = TypeVar("T", bound=BaseModel)
 DATA_VARIABLE = "FEDJOB_DATA"
 BASE_VARIABLE = "FEDJOB_BASE_MODEL"  # the folder of spec.model.base
 DATA_SITES_VARIABLE = "FEDJOB_DATA_SITES"  # the sites of a local run that share this site's data
@@ -498,7 +497,7 @@ def write(path: Path, config: ServerConfig | SiteConfig) -> None:
     path.write_text(text(config, indent=1), encoding="utf-8")
 
 
-def _read(kind: type[T], path: Path) -> T:
+def _read[T: BaseModel](kind: type[T], path: Path) -> T:
     try:
         data = path.read_bytes()
     except OSError as e:
@@ -513,7 +512,7 @@ def _refusal(data: bytes, error: ValidationError) -> str:
     try:
         document = json.loads(data)
         writer = document["version"]
-    except (ValueError, KeyError, TypeError, RecursionError):  # RecursionError: nested too deeply
+    except ValueError, KeyError, TypeError, RecursionError:  # RecursionError: nested too deeply
         writer = __version__
     if writer == __version__:
         return f"invalid configuration: {error}"

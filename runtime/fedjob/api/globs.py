@@ -16,7 +16,7 @@ _PATTERNS_KEPT = 1024  # parsed patterns to cache: every tensor name is matched 
 def fits_path(pattern: str, text: str) -> bool:
     """Return whether `pattern` matches all of `text`. `*` matches any text without `/`; all else is literal."""
     patterns, texts = pattern.split("/"), text.split("/")
-    return len(patterns) == len(texts) and all(map(_fits_literally, patterns, texts))
+    return len(patterns) == len(texts) and all(map(_fits_literally, patterns, texts, strict=True))
 
 
 def fits_name(pattern: str, name: str) -> bool:

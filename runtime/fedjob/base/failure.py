@@ -30,7 +30,7 @@ class Failure:
     site: str = ""
 
     @classmethod
-    def from_text(cls, text: str, reason: str, site: str = "") -> "Failure":
+    def from_text(cls, text: str, reason: str, site: str = "") -> Failure:
         """Return the failure whose text has traveled with its reason and site beside it.
 
         Such a text usually begins by repeating both, which the message then omits.

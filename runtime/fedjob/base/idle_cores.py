@@ -30,5 +30,5 @@ class IdleCores:
 def _read_idle_seconds() -> float:
     try:
         return float(Path("/proc/uptime").read_bytes().split()[1])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return 0.0

@@ -62,7 +62,7 @@ def list_imports(code: str) -> Iterator[tuple[str, int]]:
     """Yield the dotted name and the level of each import, also within functions."""
     try:
         tree = ast.parse(code.removeprefix("\ufeff"))
-    except (SyntaxError, ValueError):  # loading the file reports it
+    except SyntaxError, ValueError:  # loading the file reports it
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

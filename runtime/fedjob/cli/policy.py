@@ -147,7 +147,7 @@ def _choose_exit_code(reports: Sequence[dict[str, Any]]) -> int:
 def _created(site_job: resources.Document) -> datetime | None:
     try:
         return datetime.fromisoformat(site_job.fields["metadata"]["creationTimestamp"]).astimezone(UTC)
-    except (KeyError, TypeError, ValueError, OverflowError):
+    except KeyError, TypeError, ValueError, OverflowError:
         return None
 
 

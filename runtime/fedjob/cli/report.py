@@ -223,5 +223,5 @@ def _meant(given: str) -> str:
         return f"{shlex.quote(str(Path(given)))}/*"
     try:
         return str(latest(_RUNS, load(Path(given)).metadata.name))
-    except (FedJobError, JobFileError):
+    except FedJobError, JobFileError:
         return str(_RUNS / "mnist-01")

@@ -144,7 +144,7 @@ def _signed(
 ) -> dict[str, str]:
     try:
         subject = subject or getpass.getuser()
-    except (KeyError, OSError):  # a user without an entry in /etc/passwd, as in containers
+    except KeyError, OSError:  # a user without an entry in /etc/passwd, as in containers
         refuse("cannot find your login name; use --subject")
     now = int(time.time())
     claims = {"sub": subject, "aud": audience, "iat": now, "exp": now + 3600 * hours}
@@ -169,7 +169,7 @@ def token_in(data: bytes) -> str:
     text = data.decode("utf-16" if wide else "utf-8-sig", "replace")
     try:
         found = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return "".join(text.split())
     return str(found.get("id_token") or found.get("access_token") if isinstance(found, dict) else found)
 

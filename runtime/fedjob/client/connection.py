@@ -12,7 +12,6 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from ..api.config import is_relayed
 from ..api.limits import QUEUED_PACKETS
@@ -37,7 +36,6 @@ from .link.uploader import Uploader
 
 __all__ = ["JobOver", "ServerConnection", "Take"]
 
-T = TypeVar("T")
 _DEPARTURE_SECONDS = 5.0  # for an unsupported server to take this site's notice, during which the script waits
 
 
@@ -108,7 +106,7 @@ class ServerConnection:
             self._stream.note_raised(error)
             raise
 
-    def wait_for(self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
+    def wait_for[T](self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
         """Return what `ready` finds in the inbox, waiting for it; None once the job is complete. Raises as `next_task`."""
         self._check_process()
         deadline = None if timeout is None else time.monotonic() + timeout

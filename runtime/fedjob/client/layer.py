@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from ..model import FLModel
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from .link.inbox import Inbox
     from .link.line import Connection
     from .messages import Announcement, Result
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -115,7 +113,7 @@ class Layer:
         """See `ServerConnection.close`."""
         self._inner.close(farewell)
 
-    def wait_for(self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
+    def wait_for[T](self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
         """See `ServerConnection.wait_for`."""
         return self._inner.wait_for(ready, timeout)
 

@@ -157,7 +157,7 @@ def download(
             trees[part.name] = decoder.tree()
             if part.name == "params" and decoder.layout is not None:
                 _note_received(known, decoder.layout)
-    except (Gone, JobOver):
+    except Gone, JobOver:
         connection.done(task.key)
         return None
     control = trees.pop(CONTROL, {})
@@ -185,7 +185,7 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
                     _take_part(connection, _smallest_file(part, config), partial(_take_into, files), config.work)
             if part.name == "params":
                 _note_received(known, read_layout(path))
-    except (Gone, JobOver):
+    except Gone, JobOver:
         connection.done(task.key)
         return False
     return True
@@ -205,7 +205,7 @@ def keep_base_for_narrower_script(connection: Source, result: Result) -> None:
     try:
         with _new_base(config, part.digest) as base:
             _take_part(connection, _smallest_file(part, config), partial(_take_base, base), config.work)
-    except (Gone, JobOver):
+    except Gone, JobOver:
         return  # the result comes too late anyway
     known[_NARROWER] = {}
 
@@ -238,7 +238,7 @@ def _take_part(connection: Source, part: wire.Part, take: Take, folder: Path, co
     kept = DownloadCache(folder, part, copy=copy)
     try:
         connection.fetch(part, take, kept)
-    except (Gone, JobOver):
+    except Gone, JobOver:
         kept.discard()
         raise
     kept.finish()

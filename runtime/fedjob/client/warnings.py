@@ -9,10 +9,9 @@ import threading
 import uuid
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from google.protobuf.message import DecodeError
-from typing_extensions import override
 
 from ..api.config import SiteConfig
 from ..api.defects import MOST_NAMES, Defect, find_unaccepted

@@ -9,24 +9,22 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from .events import Event, Listener, listening
 
-_Result = TypeVar("_Result")
 
-
-class Call(Generic[_Result]):
+class Call[Result]:
     """Runs an operation in a thread of its own, and hands its events to the calling thread.
 
     Leaving the block early, as after Ctrl-C, cancels the operation and waits until it has deleted its temporary pod.
     """
 
-    def __init__(self, operation: Callable[[], Awaitable[_Result]], listener: Listener) -> None:
+    def __init__(self, operation: Callable[[], Awaitable[Result]], listener: Listener) -> None:
         self._operation = operation
         self._listener = listener
         self._events: queue.SimpleQueue[Event | None] = queue.SimpleQueue()
-        self._task: Future[asyncio.Future[_Result]] = Future()
+        self._task: Future[asyncio.Future[Result]] = Future()
         self._thread = threading.Thread(target=self._run, name="fedjob.cluster", daemon=True)
 
     def __enter__(self) -> Self:
@@ -50,7 +48,7 @@ class Call(Generic[_Result]):
             yield event
         self._task.result().result()
 
-    def finish(self) -> _Result:
+    def finish(self) -> Result:
         """Pass all events to the listener, and return the operation's result."""
         for event in self.events():
             self._listener(event)

@@ -311,7 +311,7 @@ def _failure(status: int, text: bytes, what: str) -> ApiFailure:
         said = json.loads(text)
         details = said.get("details") or {}
         return ApiFailure(status, str(said.get("reason") or ""), str(said.get("message") or ""), what, details)
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return ApiFailure(status, "", text[:500].decode(errors="replace"), what)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
 from ..api.v1alpha1.adoption import job_uid
 from ..base.text.sanitize import one_line
@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from .client import Connection
     from .jobs import Raw
     from .session import Session
-
-_Result = TypeVar("_Result")
 
 
 class Job:
@@ -169,10 +167,14 @@ class Job:
 
         return self._session.run(work, needs.job_files(self.name)).resolve()
 
-    def _run(self, operation: Callable[[Connection, Raw], Awaitable[_Result]], needed: Sequence[Right]) -> _Result:
+    def _run[Result](
+        self, operation: Callable[[Connection, Raw], Awaitable[Result]], needed: Sequence[Right]
+    ) -> Result:
         return self._session.run(partial(self._apply, operation), needed)
 
-    async def _apply(self, operation: Callable[[Connection, Raw], Awaitable[_Result]], cluster: Connection) -> _Result:
+    async def _apply[Result](
+        self, operation: Callable[[Connection, Raw], Awaitable[Result]], cluster: Connection
+    ) -> Result:
         """Apply an operation to the job as it is now."""
         from .jobs import find
 

@@ -77,7 +77,7 @@ async def changes(cluster: Connection, job: Raw) -> AsyncIterator[Raw]:
                     return
                 latest = news
                 yield latest
-        except (StreamCut, Unreachable):
+        except StreamCut, Unreachable:
             await asyncio.sleep(_PAUSE_SECONDS)
         except ApiFailure as e:
             if not e.passing:

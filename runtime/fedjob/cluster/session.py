@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
 
 from .access.access_review import explain
 from .access.rights import Right
@@ -15,10 +14,10 @@ from .errors import ApiFailure, classify
 from .events import Listener
 from .printer import Printer
 
-_Result = TypeVar("_Result")
 
-
-async def perform(where: Where, work: Callable[[Connection], Awaitable[_Result]], needs: Sequence[Right]) -> _Result:
+async def perform[Result](
+    where: Where, work: Callable[[Connection], Awaitable[Result]], needs: Sequence[Right]
+) -> Result:
     """Return the result of `work`. Raises ClusterError.
 
     needs: all permissions of the operation. After a denial, the error names each of them that the user lacks.
@@ -47,11 +46,11 @@ class Session:
             return self.progress
         return Printer() if self.progress else lambda _: None
 
-    def start(self, work: Callable[[Connection], Awaitable[_Result]], needs: Sequence[Right]) -> Call[_Result]:
+    def start[Result](self, work: Callable[[Connection], Awaitable[Result]], needs: Sequence[Right]) -> Call[Result]:
         """Return the call of an operation, which starts when it is entered."""
         return Call(partial(perform, self.where, work, needs), self.create_listener())
 
-    def run(self, work: Callable[[Connection], Awaitable[_Result]], needs: Sequence[Right] = ()) -> _Result:
+    def run[Result](self, work: Callable[[Connection], Awaitable[Result]], needs: Sequence[Right] = ()) -> Result:
         """Run an operation to its end, and return its result."""
         with self.start(work, needs) as call:
             return call.finish()

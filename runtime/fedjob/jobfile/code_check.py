@@ -21,8 +21,8 @@ from . import default_image
 
 _PYTHON = re.compile(r"python(3[0-9.]*)?")
 _LAUNCHERS = frozenset({"torchrun", "accelerate", "torch.distributed.run", "torch.distributed.launch"})
-# Since Python 3.11: type aliases and parameters, nested quotes in f-strings, t-strings, `except A, B`, lazy imports.
-_LATER_SYNTAX = re.compile(r"""^\s*(type \w|lazy |except\b.*,|(async def|def|class) \w+\[)|\b(?i:r?[ft]r?)["'].*\{""")
+# Since Python 3.14: lazy imports, and unpacking in comprehensions.
+_LATER_SYNTAX = re.compile(r"^\s*lazy |[\[({]\s*\*.*\bfor\b")
 _MAIN_GUARD = "__name__ == '__main__'"
 
 
@@ -104,7 +104,7 @@ class _Check:
         except SyntaxError as e:
             yield from self._judge_syntax(use, e)
             return
-        except (ValueError, RecursionError, MemoryError):  # beyond this parser's limits
+        except ValueError, RecursionError, MemoryError:  # beyond this parser's limits
             return
         certain = set(_list_unguarded(tree, is_main=use.is_main)) if use.is_certain else set()
         for node in ast.walk(tree):
@@ -119,7 +119,7 @@ class _Check:
 
     def _judge_syntax(self, use: _Use, error: SyntaxError) -> Iterator[Finding]:
         message = f"{use.file}:{error.lineno or 1}: {type(error).__name__}: {error.msg}"
-        may_be_later = _LATER_SYNTAX.search(error.text or "") or "f-string" in error.msg or "Python 3" in error.msg
+        may_be_later = _LATER_SYNTAX.search(error.text or "") or "Python 3" in error.msg
         has_default_image = self._spec.trainer.image is None
         if not may_be_later:
             # The job's own image may have a Python with syntax that nobody knows yet.

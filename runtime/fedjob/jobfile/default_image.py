@@ -3,7 +3,7 @@
 import sys
 from typing import Final
 
-PYTHON: Final = (3, 11)
+PYTHON: Final = (3, 14)
 PACKAGES: Final = frozenset({
     "annotated_types", "blake3", "cffi", "cryptography", "dateutil", "fedjob", "filelock", "fsspec", "functorch",
     "google", "grpc", "jinja2", "markupsafe", "ml_dtypes", "mpmath", "networkx", "numpy", "opacus", "opt_einsum",
@@ -13,11 +13,8 @@ PACKAGES: Final = frozenset({
 })  # fmt: skip
 _WITH_CUDA: Final = frozenset({"cuda", "nvidia", "triton"})
 # The command may run in a later Python, whose standard library differs by these modules.
-_REMOVED_LATER: Final = frozenset({
-    "aifc", "asynchat", "asyncore", "audioop", "cgi", "cgitb", "chunk", "crypt", "distutils", "imghdr", "imp", "lib2to3",
-    "mailcap", "nntplib", "pipes", "smtpd", "sndhdr", "sunau", "telnetlib", "uu", "xdrlib",
-})  # fmt: skip
-_ADDED_LATER: Final = frozenset({"annotationlib", "compression"})
+_REMOVED_LATER: Final = frozenset({"sre_compile", "sre_constants", "sre_parse"})
+_ADDED_LATER: Final = frozenset({"profiling"})
 _MODULES: Final = (sys.stdlib_module_names - _ADDED_LATER) | _REMOVED_LATER | PACKAGES | _WITH_CUDA | {"__main__"}
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import reduce
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel
 from pydantic.alias_generators import to_camel
@@ -22,8 +22,6 @@ from ..api.v1alpha1.workflow import Options
 from ..base.releases import OLDEST_CLIENT
 from . import delta
 from .metric_goals import broken_goal_rules, infer_goal
-
-M = TypeVar("M", bound=BaseModel)
 
 CURRENT: Final = "0.6"
 """The last release that has changed a default."""
@@ -153,7 +151,7 @@ def _find_unset(job: FederatedJob) -> Iterator[tuple[ChangedDefault, list[str], 
             yield change, path, field.default
 
 
-def _replace(part: M, path: Sequence[str], value: object) -> M:
+def _replace[M: BaseModel](part: M, path: Sequence[str], value: object) -> M:
     name, *inner = path
     if inner:
         value = _replace(getattr(part, name), inner, value)

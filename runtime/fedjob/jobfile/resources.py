@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -18,7 +18,6 @@ from fedjob.jobfile.load import text_of
 from fedjob.jobfile.parse import READERS, read_yaml
 from fedjob.jobfile.schema import FieldPath
 
-T = TypeVar("T", bound=BaseModel)
 _MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
 _MAX_DOCUMENTS = 256
 _BESIDE_POLICY = ("data", "caBundle")  # values of the site's chart that are fields of its SitePolicy
@@ -37,7 +36,7 @@ class Document:
     fields: Mapping[str, Any]
     spots: Mapping[FieldPath, Spot]
 
-    def part(self, model: type[T], *path: str) -> T:
+    def part[T: BaseModel](self, model: type[T], *path: str) -> T:
         """Return the value at `path` as a model. Raises JobFileError."""
         value: Any = self.fields
         for name in path:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol
-
-from typing_extensions import override
+from typing import Protocol, override
 
 from ..api import config as configuration
 from ..api.config import ServerConfig

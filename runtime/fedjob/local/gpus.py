@@ -24,7 +24,7 @@ def find_visible(environment: Mapping[str, str]) -> list[str]:
         listing = subprocess.check_output(
             ["nvidia-smi", "-L"], env=environment, stderr=subprocess.DEVNULL, timeout=_LISTING_SECONDS
         )
-    except (OSError, subprocess.SubprocessError):  # no NVIDIA driver
+    except OSError, subprocess.SubprocessError:  # no NVIDIA driver
         return []
     return parse_listing(listing.decode(errors="replace"))
 

@@ -195,7 +195,7 @@ def _remove_keys(run: Run, folder: Path) -> None:
     try:
         document = json.loads((folder / SERVER_FILE).read_text(encoding="utf-8"))
         own = folder.name.startswith(_KEYS_PREFIX) and path_read(document["run"]) == run.folder
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return
     if own:
         shutil.rmtree(folder, ignore_errors=True)

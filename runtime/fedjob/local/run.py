@@ -108,7 +108,7 @@ class Run:
         """The sites that have answered the last task of a job that has ended."""
         try:
             history = read_history(self.folder / HISTORY_FILE)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return frozenset()
         return frozenset(history[-1].contributors if history else ())
 
@@ -120,7 +120,7 @@ class Run:
         """Return how the job ended, None while it runs."""
         try:
             return JobRecord(self.folder / "state", self.attempt).result(self.job.untracked().model_dump_json())
-        except (StateError, OSError):
+        except StateError, OSError:
             return None
 
     def has_hung_server(self, now: float) -> bool:
@@ -149,7 +149,7 @@ class Run:
         """
         try:
             status = read_status(self.folder / STATUS_FILE)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         if status is None or not self.processes or status.job.attempt != self.attempt:
             return None

@@ -13,8 +13,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from ..api import EnvVar, JobSpec, Site, SiteJobSpec
 from ..api import config as configuration

@@ -247,7 +247,7 @@ def _again(run: Run, process: Process, code: int) -> int | None:
     ends, rules = [End(code if code >= 0 else 128 - code)], run.job.spec.failure_policy.rules
     try:
         completed = run.completed_rounds()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         completed = 0  # the budget is not refilled
     decision = decide(ends, rules, role, process.budget, completed)
     if decision.rule is not None and decision.action in ("FailSite", "FailJob"):

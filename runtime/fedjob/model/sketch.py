@@ -59,7 +59,7 @@ def read_sketch(text: str) -> Sketch | None:
     form, _, data = text.partition(":")
     try:
         norm, slack, *units = _PACKING.unpack(base64.b64decode(data))
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return None
     if not (0 < norm < math.inf and 0 <= slack <= 1):
         return None

@@ -44,7 +44,7 @@ def number(value: Any, what: str) -> float:
         return float(single)
     except OverflowError:
         raise ValueError(f"{found} beyond the largest float, {1.797e308}") from None
-    except (TypeError, ValueError, RuntimeError, AttributeError):
+    except TypeError, ValueError, RuntimeError, AttributeError:
         raise TypeError(f"{found}; expected one number{_instead(value)}") from None
 
 

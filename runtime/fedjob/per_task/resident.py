@@ -9,10 +9,9 @@ import shutil
 import time
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from blake3 import blake3
-from typing_extensions import override
 
 from ..api.config import Ranks, SiteConfig, read_site, script_work
 from ..api.endings import FAILED_AFTER_RESULT

@@ -196,7 +196,7 @@ def _read_number(path: Path) -> int:
     """Return the number in a file, 0 if a kill or a power cut has lost it."""
     try:
         return int(path.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

@@ -55,7 +55,7 @@ def _fetch_despite_outages(config: SiteConfig, arrival: _Download) -> None:
         try:
             with contextlib.closing(Channel(config.address, config.server_name, credentials, proxy_url())) as channel:
                 return arrival.fetch(channel)
-        except (Gone, PermissionDenied):
+        except Gone, PermissionDenied:
             raise
         except TransportError as e:
             if time.monotonic() - arrival.progressed_at > config.server_lost_seconds:

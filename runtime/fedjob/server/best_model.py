@@ -45,7 +45,7 @@ class BestKeeper:
             fields = json.loads((self._folder / _RECORD).read_bytes())
             best = from_json(BestModel, fields)
             score = from_json(Score, upgrade_best_record(fields)["score"])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None, _NO_SCORE
         return (best, score) if (best.metric, best.goal) == (self.rule.metric, self.rule.goal) else (None, _NO_SCORE)
 

@@ -53,7 +53,7 @@ def _tidy_checkpoint(folder: Path) -> None:
     try:
         manifests = [json.loads(path.read_bytes()) for path in _list(folder) if path.name in _MANIFESTS]
         named = [tree["file"] for manifest in manifests for tree in manifest["trees"].values()]
-    except (ValueError, KeyError, TypeError, AttributeError):  # damaged, so that any whole file may be the only model
+    except ValueError, KeyError, TypeError, AttributeError:  # damaged, so that any whole file may be the only model
         named = [path.name for path in _list(folder) if not path.name.startswith(".")]
     _remove_all_but(folder, (*_MANIFESTS, *named))
 

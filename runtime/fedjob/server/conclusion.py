@@ -53,7 +53,7 @@ def _restore_ended_job(run: JobRun, result: JobResult) -> None:
     log.info("the job had ended before this process started")
     try:
         state = saved_states.resume(run)
-    except (StateError, JobFailed):
+    except StateError, JobFailed:
         if result.state == "Complete":
             raise
         return  # this may be why the job failed
@@ -71,7 +71,7 @@ def _drive_to_result(run: JobRun) -> JobResult:
         return JobResult("Failed", e.reason, f"{e.peer}: {e.message}")
     except StateError as e:
         return JobResult("Failed", "StateDamaged", str(e))
-    except (Interrupted, OSError):
+    except Interrupted, OSError:
         raise
     except (Exception, SystemExit) as e:
         workflow = run.spec.workflow

@@ -105,7 +105,7 @@ def _plain_values(column: Any, what: str) -> list[Value]:
         return [_plain_value(item) for item in _array(column).tolist()]
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
-    except (TypeError, ValueError, ArithmeticError, RuntimeError):
+    except TypeError, ValueError, ArithmeticError, RuntimeError:
         raise ValueError(f"{what} has values that are neither text nor numbers") from None
 
 
@@ -124,7 +124,7 @@ def _checked(column: Callable[[], Any], what: str, advice: str = "") -> tuple[Bl
         values, unit = _numbers(_array(found := column()))
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
-    except (TypeError, ValueError, ArithmeticError, RuntimeError):
+    except TypeError, ValueError, ArithmeticError, RuntimeError:
         # Their codes are no substitute: they mean the same only if every site has the same list of categories.
         is_categorical = hasattr(getattr(found, "dtype", None), "categories")
         advice = advice or (_ENCODE if is_categorical else "")

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..api.limits import SCRIPT_LOG_LINE, SCRIPT_LOG_RATE, SCRIPT_LOG_SLOW_RATE, SCRIPT_LOG_TOTAL
 from ..base.text.sanitize import one_line
 
-T = TypeVar("T")
 SCRIPT_LOGS_FILE = "script-logs.tsv"
 SENT, STOPPED = "Sent", "Stopped"  # in a site's status
 _LINE_BYTES = 32  # that a line costs beside its text
@@ -40,7 +39,7 @@ class Allowance:
         self._tokens -= size_bytes
 
 
-def newest(lines: Sequence[T], text_of: Callable[[T], str], room_bytes: int) -> tuple[list[tuple[T, str]], int, int]:
+def newest[T](lines: Sequence[T], text_of: Callable[[T], str], room_bytes: int) -> tuple[list[tuple[T, str]], int, int]:
     """Return the last lines that fit, each with its sanitized text; their cost; and the number of lines before them.
 
     Empty lines are left out.

@@ -95,7 +95,7 @@ def of_json(text: str | bytes) -> SiteRecord | None:
     """Parse a record's file; None if it is damaged."""
     try:
         return of_dict(json.loads(text[:RECORD_BYTES]))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -111,7 +111,7 @@ def of_scrape(text: str) -> SiteRecord | None:
     for rounds, direction, value in _SERIES.findall(text[:RECORD_BYTES]):
         try:
             found[keys[rounds or direction]] = int(float(value))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
     return of_dict(found) if found else None
 

@@ -94,7 +94,7 @@ def unpack(report: JobReportSpec, folder: Path) -> None:
     try:
         text = zlib.decompressobj().decompress(base64.b64decode(report.records), STORED_REPORT_TEXT.value)
         files = json.loads(text)
-    except (ValueError, zlib.error, RecursionError):
+    except ValueError, zlib.error, RecursionError:
         raise ValueError("the stored report is damaged, or larger than its limit") from None
     if not isinstance(files, dict) or not all(isinstance(each, str) for each in files.values()):
         raise ValueError("the stored report is not a mapping from file names to texts")

@@ -268,7 +268,7 @@ def _spec(name: str, entry: Any) -> TensorSpec:
         whole = len(shape) <= limits.TENSOR_DIMENSIONS.value and all(
             isinstance(x, int) and not isinstance(x, bool) and 0 <= x < 1 << 63 for x in (*shape, start, stop)
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise CodecError(f"tensor {_brief(name)}: entry has no dtype, shape and data_offsets") from None
     if not isinstance(dtype, str) or dtype not in ITEM_BYTES:
         raise CodecError(
@@ -646,7 +646,7 @@ def _check_skeleton(layout: Layout) -> None:
         leaves = _leaves(layout)
         odd = [leaf for leaf in leaves if _is_odd(leaf, layout.by_name[leaf["x"]])]
         whole = sorted(leaf["x"] for leaf in leaves) == sorted(layout.by_name) and not odd
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         whole = False
     if not whole:
         raise CodecError("not a tensor file: __metadata__.fedjob does not match its tensors")

@@ -16,7 +16,7 @@ def needed() -> Any:
     """Import and return torch; None if it is not installed."""
     try:
         import torch
-    except (ImportError, OSError):  # OSError: a shared library that torch links to is missing
+    except ImportError, OSError:  # OSError: a shared library that torch links to is missing
         return None
     return torch
 

@@ -97,7 +97,7 @@ def _detached(optimizer: Any, weights: Mapping[str, torch.Tensor]) -> dict[int, 
 def _copy_or_share(value: Any, replaced: dict[int, Any]) -> Any:
     try:
         return copy.deepcopy(value, replaced)
-    except (TypeError, RuntimeError):  # a lock, a stream or a process group
+    except TypeError, RuntimeError:  # a lock, a stream or a process group
         return value
 
 

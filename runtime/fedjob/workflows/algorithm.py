@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from ..api import Workflow
 from ..base.releases import OLDEST_SUPPORTED
@@ -46,13 +46,8 @@ def typical_model(state: State) -> Tree | None:
     return state.initial if isinstance(state, StatePerSite) else state.model
 
 
-S = TypeVar("S", bound=State)
-W = TypeVar("W", bound=Workflow)
-W_contra = TypeVar("W_contra", bound=Workflow, contravariant=True)
-
-
 @dataclass(frozen=True)
-class AtSites(Generic[S, W]):
+class AtSites[S: State, W: Workflow]:
     """The parts of an algorithm whose models stay at the sites.
 
     holder: starts the service that holds them at a site. gather: returns the state with its model at the server, if
@@ -64,7 +59,7 @@ class AtSites(Generic[S, W]):
 
 
 @dataclass(frozen=True)
-class Algorithm(Generic[S, W]):
+class Algorithm[S: State, W: Workflow]:
     """An algorithm with states of type S, for workflows of type W.
 
     start: returns the state before the first round. It takes the initial model: a Tree, a `Held` if the model stays at
@@ -98,7 +93,7 @@ class Algorithm(Generic[S, W]):
 AnyAlgorithm = Algorithm[Any, Any]
 
 
-class AlgorithmModule(Protocol[S, W_contra]):
+class AlgorithmModule[S: State, W: Workflow](Protocol):
     """The four names that the module of a built-in algorithm defines. `Algorithm` describes them."""
 
     @property
@@ -114,11 +109,11 @@ class AlgorithmModule(Protocol[S, W_contra]):
         """See `Algorithm.start`."""
 
     @property
-    def server(self) -> Callable[[ServerPeers, S, W_contra], Iterator[S]]:
+    def server(self) -> Callable[[ServerPeers, S, W], Iterator[S]]:
         """See `Algorithm.server`."""
 
 
-def from_module(
+def from_module[S: State, W: Workflow](
     module: AlgorithmModule[S, W],
     *,
     local_rule: Callable[[Mapping[str, Any]], LocalRule] | None = None,

@@ -48,7 +48,7 @@ class Ranking:
     last: float | None = None
     previous: Mapping[str, SiteScore] = field(default_factory=dict)
 
-    def after(self, record: RoundRecord) -> "Ranking":
+    def after(self, record: RoundRecord) -> Ranking:
         """Follow a round."""
         if (score := _score_in(record, self.metric)) is None:
             return self

@@ -50,7 +50,7 @@ def _is_spelling_of(wanted: list[str], sent: list[str]) -> bool:
     if "".join(wanted) == "".join(sent):
         return True
     sent = [word for word in sent if word not in _NEUTRAL_WORDS or any(_is_same_word(own, word) for own in wanted)]
-    return len(wanted) == len(sent) and all(map(_is_same_word, wanted, sent))
+    return len(wanted) == len(sent) and all(map(_is_same_word, wanted, sent, strict=True))
 
 
 def _is_same_word(wanted: str, sent: str) -> bool:

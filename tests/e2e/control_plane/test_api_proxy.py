@@ -77,7 +77,7 @@ def whole(answer: http.client.HTTPResponse) -> bool:
     """Read a response. Return whether it ended properly."""
     try:
         answer.read()
-    except (http.client.IncompleteRead, OSError):
+    except http.client.IncompleteRead, OSError:
         return False
     return True
 

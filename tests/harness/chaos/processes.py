@@ -10,12 +10,10 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from harness import proc
 from harness.patience import SCALE
 
-T = TypeVar("T")
 MARK = "CHAOS_OF_FEDJOB"  # environment variable that identifies the processes of a job
 
 
@@ -27,7 +25,7 @@ class CannotHere(Exception):  # noqa: N818 - a fact about this machine
     """This machine does not support an operation."""
 
 
-async def until(
+async def until[T](
     condition: Callable[[], T], seconds: float, what: str, pause: float = 0.02, *, scaled: bool = True
 ) -> T:
     """Wait until `condition` returns a true value, and return it. Raises TooLate after `seconds`."""

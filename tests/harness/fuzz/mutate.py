@@ -40,7 +40,7 @@ def altered(draw: st.DrawFn, document: Any) -> Any:
                 place[path[-1]] = draw(JSON)
             else:
                 del place[path[-1]]
-        except (KeyError, IndexError, TypeError):  # removed by an earlier change
+        except KeyError, IndexError, TypeError:  # removed by an earlier change
             continue
     return copy
 

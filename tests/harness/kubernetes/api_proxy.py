@@ -176,7 +176,7 @@ class ApiProxy:
         try:
             while await self._one(reader, writer):
                 pass
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass  # one side has closed, so close the other
         finally:
             writer.transport.abort()

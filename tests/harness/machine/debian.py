@@ -1,4 +1,4 @@
-"""Debian 13 for test machines: the root file system of hack/debian, with this checkout's fedjob."""
+"""Debian 14 for test machines: the root file system of hack/debian, with this checkout's fedjob."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.sources import ROOT
 
 VARIABLE = "FEDJOB_DEBIAN"
-MISSING = f"Debian 13 is not built; set {VARIABLE} to what `hack/debian .venv/bin` prints"
+MISSING = f"Debian 14 is not built; set {VARIABLE} to what `hack/debian .venv/bin` prints"
 _PACKAGES = ("runtime/fedjob", "operator/fedjob_console", "operator/fedjob_operator", "operator/fedjob_site")
 _COMMAND = r"#!/usr/bin/python3\nfrom fedjob_site.cli.main import main\nmain()\n"
 

@@ -170,7 +170,7 @@ def read_checkout() -> Checkout:
     try:
         commit = _git("rev-parse", "--verify", "HEAD").strip()
         status = _git("--no-optional-locks", "status", "--porcelain", "--untracked-files=normal")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return Checkout("")
     return Checkout(commit, [line[len("XY ") :] for line in status.splitlines()])
 

@@ -221,7 +221,7 @@ def _parameters(node: Function) -> list[str]:
     return [
         *(written(each, default) for each, default in zip(plain, defaults, strict=True) if each.arg != "self"),
         *([written(args.vararg, prefix="*")] if args.vararg else ["*"] * bool(args.kwonlyargs)),
-        *map(written, args.kwonlyargs, args.kw_defaults),
+        *map(written, args.kwonlyargs, args.kw_defaults, strict=True),
         *([written(args.kwarg, prefix="**")] if args.kwarg else []),
     ]
 

@@ -68,7 +68,7 @@ def test_correct_code_gets_no_message(check, words, files, command):
         ({"train.py": "import net", "net.py": BROKEN}, 2, "net.py:1: SyntaxError: '(' was never closed"),
         ({"train.py": "\nreturn"}, 2, "train.py:2: SyntaxError: 'return' outside function"),
         ({"train.py": GUARDED, "plots.py": BROKEN}, 0, "warning: plots.py:1: SyntaxError"),
-        ({"train.py": "type Row = dict"}, 0, "the default image has Python 3.11"),
+        ({"train.py": "lazy import json"}, 0, "the default image has Python 3.14"),
         ({"train.py": "from lib import a", "lib/a.py": "import sklearn.svm"}, 0, "lib/a.py:1: imports sklearn, "),
         ({"train.py": 'if __name__ == "__main__":\n    import tqdm'}, 0, "train.py:2: imports tqdm, "),
         ({"train.py": "import lib.b", "lib/a.py": ""}, 0, "imports lib.b, which is not among the job's files"),
@@ -95,7 +95,7 @@ def test_a_file_that_is_left_out_is_refused(check):
 
 def test_another_image_may_have_other_packages_and_a_later_python(check):
     words = "manifest --image example.org/own:1"
-    for script in ("import sklearn", "def first[T](x: T): pass", 'f"{row["age"]}"'):
+    for script in ("import sklearn", "lazy import json", "flat = [*row for row in rows]"):
         assert check(words, {"train.py": script}) == (0, "")
     assert check(words, {"train.py": BROKEN}) == (0, "warning: train.py:1: SyntaxError: '(' was never closed\n")
 

@@ -209,6 +209,17 @@ def test_a_number_in_a_temporary_dict_is_named_unless_the_script_takes_the_param
         testing.run(FedAvg(rounds=2), {"w": np.ones(2), "b": 0.5}, {"a": testing.Script(script)})
 
 
+def test_receiving_into_a_local_variable_is_not_named():
+    def script():
+        weights = {"w": np.zeros(2)}
+        while fedjob.is_running():
+            fedjob.receive(into=weights)
+            weights["w"] += 1
+            fedjob.send(FLModel(params={"w": weights["w"].copy()}, metrics={}))
+
+    assert not warned(testing.run(FedAvg(rounds=2), {"w": np.ones(2)}, {"a": testing.Script(script)}))
+
+
 REACHABLE = {
     "state dict": lambda model: model.state_dict(),
     "parameters": lambda model: dict(model.named_parameters()),

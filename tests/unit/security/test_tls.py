@@ -310,7 +310,7 @@ print("written by Python", file=sys.stderr)
 
 
 @contextmanager
-def process(folder: Path, *arguments: str, **environment: str) -> Iterator[tuple[str, "subprocess.Popen[str]"]]:
+def process(folder: Path, *arguments: str, **environment: str) -> Iterator[tuple[str, subprocess.Popen[str]]]:
     write(SERVER, folder)
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("GRPC_")}
     child = subprocess.Popen(
@@ -344,7 +344,7 @@ def agreed_version(address: str, folder: Path, version: ssl.TLSVersion) -> str |
             context.wrap_socket(connection, server_hostname="localhost") as tls,
         ):
             return tls.version() if tls.recv(1) else None
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return None
 
 

@@ -83,7 +83,7 @@ def _if_of_the_sidecar(words: str, tracking: Tracking) -> str:
             own = tracking.resources.get("limits" if kind == "limits" else "requests", {}).get(name, 0)
             if number(used[key]) + number(asked[key]) - number(str(own)) > number(most[key]):
                 return ""
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         pass
     return words
 

@@ -126,7 +126,7 @@ def decide_retention(claim: Raw, now: datetime, keep_days: int, *, is_needed: bo
         return "Unmark" if mark else "Leave"
     try:
         unused = now - datetime.fromisoformat(mark)
-    except (TypeError, ValueError):  # no mark, or one without a time zone
+    except TypeError, ValueError:  # no mark, or one without a time zone
         return "Mark"
     return "Delete" if unused >= timedelta(days=keep_days) else "Leave"
 

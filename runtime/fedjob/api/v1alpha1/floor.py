@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.fields import Part
@@ -11,8 +11,6 @@ from fedjob.api.v1alpha1.job import Toleration
 
 if TYPE_CHECKING:
     from fedjob.api.v1alpha1.policy import Limits
-
-_Group = TypeVar("_Group", bound=Part)
 
 
 def merge_floor(limits: Limits, floor: Limits) -> Limits:
@@ -22,7 +20,7 @@ def merge_floor(limits: Limits, floor: Limits) -> Limits:
     return limits.model_copy(update={"pod": pod, "exchange": exchange})
 
 
-def _merge_group(limits: _Group, floor: _Group) -> _Group:
+def _merge_group[Group: Part](limits: Group, floor: Group) -> Group:
     merged = _find_set_fields(limits)
     for name, value in _find_set_fields(floor).items():
         merged[name] = STRICTER[name](merged[name], value) if name in merged else value

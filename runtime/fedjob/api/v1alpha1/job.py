@@ -1006,7 +1006,7 @@ class FederatedJob(Part):
             why = "the name of an earlier job; give this one another metadata.name"
             yield Broken(("spec", "model", "initial", "fromJob"), initial.from_job, why)
 
-    def with_quorum(self, quorum: int) -> "FederatedJob":
+    def with_quorum(self, quorum: int) -> FederatedJob:
         """Return the same job with an explicit quorum, so that it does not depend on the reader's default.
 
         A job that needs every site stays as it is, because any explicit quorum would end that rule.
@@ -1016,7 +1016,7 @@ class FederatedJob(Part):
         workflow = self.spec.workflow.model_copy(update={"quorum": quorum})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"workflow": workflow})})
 
-    def with_initial_digest(self, digest: str) -> "FederatedJob":
+    def with_initial_digest(self, digest: str) -> FederatedJob:
         """Return the same job with spec.model.initial.digest."""
         assert self.spec.model.initial is not None
         model = self.spec.model.model_copy(
@@ -1024,12 +1024,12 @@ class FederatedJob(Part):
         )
         return self.model_copy(update={"spec": self.spec.model_copy(update={"model": model})})
 
-    def with_base(self, base: Base) -> "FederatedJob":
+    def with_base(self, base: Base) -> FederatedJob:
         """Return the same job with another spec.model.base."""
         model = self.spec.model.model_copy(update={"base": base})
         return self.model_copy(update={"spec": self.spec.model_copy(update={"model": model})})
 
-    def untracked(self) -> "FederatedJob":
+    def untracked(self) -> FederatedJob:
         """Return the same job without trackers, study, startWhen and resumeAfterAttempt, for its server.
 
         The server needs none of them.
@@ -1038,7 +1038,7 @@ class FederatedJob(Part):
         spec = self.spec.model_copy(update=unset)
         return self.model_copy(update={"spec": spec})
 
-    def anonymous(self) -> "FederatedJob":
+    def anonymous(self) -> FederatedJob:
         """Return the same job without submitter and tokens, which are for the sites' policies alone."""
         sites = tuple(site.model_copy(update={"token": None}) for site in self.spec.sites)
         return self.model_copy(update={"spec": self.spec.model_copy(update={"submitter": None, "sites": sites})})

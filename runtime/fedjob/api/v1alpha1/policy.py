@@ -1,10 +1,9 @@
 """SitePolicy: the jobs that a site's administrator allows on the site's data. Without one, nothing runs."""
 
 from collections.abc import Iterator
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, override
 
 from pydantic import Field
-from typing_extensions import override
 
 from fedjob.api.v1alpha1.budget import MOST_BUDGETS, BudgetStatus, PrivacyBudget
 from fedjob.api.v1alpha1.defects import ProtectionReason

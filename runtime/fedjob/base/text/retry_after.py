@@ -14,5 +14,5 @@ def retry_after_seconds(header: str, now: datetime) -> float:
     try:
         then = parsedate_to_datetime(text)
         return max((then.replace(tzinfo=then.tzinfo or UTC) - now).total_seconds(), 0)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

@@ -54,7 +54,7 @@ def read_record(message: str) -> ScriptError | None:
     records = _RECORD.findall(message)
     try:
         given = {name: str(value) for name, value in json.loads(records[-1]).items()}
-    except (IndexError, ValueError, RecursionError):
+    except IndexError, ValueError, RecursionError:
         return None
     valid = {name: given[name] for name in _FIELDS.keys() & given if _FIELDS[name].fullmatch(given[name])}
     return ScriptError(**{"kind": UNNAMED, "text": shorten(given.get("text", "")), **valid})

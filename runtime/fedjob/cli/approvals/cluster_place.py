@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ...base.program import program
 from ...cluster.access import needs
@@ -17,8 +17,6 @@ from ..cluster.runner import from_cluster
 if TYPE_CHECKING:
     from ...cluster.client import Connection
 
-_Result = TypeVar("_Result")
-
 
 @dataclass(frozen=True)
 class ClusterPlace:
@@ -28,10 +26,10 @@ class ClusterPlace:
     context: str | None
     namespace: str | None
 
-    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:
+    def run[Result](self, work: Callable[[Site], Awaitable[Result]], *, decides: bool = False) -> Result:
         """See `Place.run`."""
 
-        def work_on(cluster: Connection) -> Awaitable[_Result]:
+        def work_on(cluster: Connection) -> Awaitable[Result]:
             return work(ClusterSite(cluster))
 
         needed = needs.approvals(decides=decides)

@@ -201,7 +201,7 @@ async def _await_operator(site: Site, job: StoredJob, seconds: int) -> StoredJob
             return judged
         await await_stop(site, seconds, judged.name)
         return await reread_job(site, judged)
-    except (ApiFailure, Unreachable):
+    except ApiFailure, Unreachable:
         return job  # the decision stands, which an error would hide
 
 

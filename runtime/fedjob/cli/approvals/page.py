@@ -9,12 +9,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...base.text.formatting import plural
 from ...base.text.reveal import reveal, reveal_line
 
-_Item = TypeVar("_Item")
 _LABEL_COLUMNS: Final = 15
 _MOST_CHARACTERS: Final = 240  # of a value or a line of code, unless the page is full
 _MOST_ITEMS: Final = 20
@@ -55,7 +54,7 @@ class Page:
         kept, rest = self.shorten(line)
         self._add_wrapped(f"  {sign}{number:6} | ", f"{'':10}: ", reveal_line(kept) + rest, at_blanks=False)
 
-    def select(self, items: Sequence[_Item], most: int) -> Sequence[_Item]:
+    def select[Item](self, items: Sequence[Item], most: int) -> Sequence[Item]:
         """Return the items to show. The caller says how many are missing."""
         if self.is_full or len(items) <= most:
             return items

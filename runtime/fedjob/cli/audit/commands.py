@@ -72,7 +72,7 @@ def _time(text: str) -> str:
     try:
         found = datetime.fromisoformat(text)
         found = found.astimezone(UTC) if found.tzinfo else found
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise typer.BadParameter(
             f"{one_line(text, 80)}: expected a time such as 2026-03-01 or 2026-03-01T08:00Z"
         ) from None

@@ -89,7 +89,7 @@ async def _restore_all(cluster: Connection, backup: Backup, folder: Path, output
 
     try:
         jobs = await _restore_objects(cluster, backup, folder)
-    except (ApiFailure, ClusterError):
+    except ApiFailure, ClusterError:
         say("the restore is incomplete; keep the operator stopped, fix the error below, and run it again", err=True)
         raise
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 import typer
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from ...cluster.client import Connection
 
 Work = Callable[["Connection"], Awaitable[int | None]]
-Result = TypeVar("Result")
 
 
 def on_cluster(
@@ -40,7 +39,7 @@ def on_cluster(
     raise typer.Exit(from_cluster(kubeconfig, context, namespace, work, before, needs=needs) or 0)
 
 
-def from_cluster(
+def from_cluster[Result](
     kubeconfig: Path | None,
     context: str | None,
     namespace: str | None,

@@ -131,7 +131,7 @@ def _holds_records(path: Path) -> bool:
     """Whether a JSON file is a list, JSON Lines or a FHIR resource, rather than one object of settings."""
     try:
         document = json.loads(path.read_bytes())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return True
     return not isinstance(document, dict) or "resourceType" in document
 

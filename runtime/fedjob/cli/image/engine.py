@@ -97,7 +97,7 @@ def working(asked: str | None) -> str:
             subprocess.run([name, "info"], capture_output=True, timeout=_ANSWER_SECONDS, check=True)
         except subprocess.TimeoutExpired:
             return name  # busy: another build holds the lock of its store
-        except (subprocess.CalledProcessError, OSError):
+        except subprocess.CalledProcessError, OSError:
             faults.append(f"`{name} info` fails")
         else:
             return name

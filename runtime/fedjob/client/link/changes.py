@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Hashable
-
-from typing_extensions import override
+from typing import override
 
 
 class Changes(threading.Condition):

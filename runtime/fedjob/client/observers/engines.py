@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from ...api.config import SiteConfig
 from ...model import FLModel

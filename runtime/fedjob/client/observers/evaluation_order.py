@@ -12,9 +12,7 @@ import math
 import weakref
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from ...api.config import SiteConfig
 from ...base.text.formatting import round_text

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import sys
-
-from typing_extensions import override
+from typing import override
 
 from ...transport.wire import wire_pb2 as wire
 from ..observer import Observer, Warn

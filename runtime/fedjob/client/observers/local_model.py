@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import logging
-
-from typing_extensions import override
+from typing import override
 
 from ...model.receipt import Receipt
 from ...transport.wire import wire_pb2 as wire

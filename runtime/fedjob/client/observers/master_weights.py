@@ -5,9 +5,7 @@ from __future__ import annotations
 import threading
 import weakref
 from dataclasses import dataclass, field
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from ...api.defects import Defect
 from ...model import FLModel

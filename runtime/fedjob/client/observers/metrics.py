@@ -5,8 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Sequence
-
-from typing_extensions import override
+from typing import override
 
 from ...api.config import SiteConfig
 from ...base.text.formatting import round_text

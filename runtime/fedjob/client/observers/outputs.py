@@ -12,9 +12,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from ...api.config import SiteConfig, SiteOutputs, job_namespace
 from ...api.endings import AFTER_LAST_ROUND

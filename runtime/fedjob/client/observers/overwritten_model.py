@@ -7,9 +7,7 @@ import json
 import weakref
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from ...api.config import SiteConfig
 from ...api.defects import Defect
@@ -221,7 +219,7 @@ class OverwriteCheck(Observer):
     def _read_record(self) -> dict[str, Digests]:
         try:
             return {name: Digests(*digests) for name, digests in json.loads(self._path.read_bytes()).items()}
-        except (OSError, ValueError, TypeError, AttributeError):
+        except OSError, ValueError, TypeError, AttributeError:
             return {}
 
     def _write_record(self, digests: dict[str, Digests]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing_extensions import override
+from typing import override
 
 from ...model.task_kinds import EVALUATE, TRAIN
 from ..observer import Observer, Received

@@ -12,9 +12,9 @@ import json
 import sys
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, replace
+from typing import override
 
 from blake3 import blake3
-from typing_extensions import override
 
 from ...api.config import SiteConfig
 from ...api.defects import Defect
@@ -100,7 +100,7 @@ class RepeatedUpdateCheck(Observer):
     def _read_record(self) -> _FirstUpdate | None:
         try:
             return _FirstUpdate(**json.loads(self._path.read_bytes()))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return None
 
     def _write_record(self, first: _FirstUpdate) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing_extensions import override
+from typing import override
 
 from ...api.config import SiteConfig
 from ...transport.wire import wire_pb2 as wire

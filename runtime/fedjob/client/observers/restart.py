@@ -8,9 +8,7 @@ import threading
 import weakref
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from ...api.config import SiteConfig
 from ...base.files import atomic_write

@@ -5,10 +5,9 @@ from __future__ import annotations
 import math
 import zlib
 from collections.abc import Collection, Sequence
-from typing import Any
+from typing import Any, override
 
 import numpy as np
-from typing_extensions import override
 
 from ...api.config import SiteConfig
 from ...api.defects import Defect

@@ -13,9 +13,7 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from ...api.v1alpha1.defects import KINDS
 from ...api.v1alpha1.job import SERVER_NAME

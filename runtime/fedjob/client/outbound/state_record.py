@@ -68,7 +68,7 @@ def read(folder: Path) -> list[Entry]:
     try:
         rows = json.loads((folder / FILE).read_bytes())
         return [Entry(int(number), int(results), kept and int(kept)) for number, results, kept in rows]
-    except (OSError, ValueError, TypeError, OverflowError, RecursionError):
+    except OSError, ValueError, TypeError, OverflowError, RecursionError:
         return []
 
 

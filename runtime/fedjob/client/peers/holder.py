@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
-
-from typing_extensions import override
+from typing import override
 
 from ...api.config import SiteConfig
 from ...api.v1alpha1.workflow import least_results

@@ -91,7 +91,7 @@ def verified(
             ca_pem=ca_pem,
             now=now,
         )
-    except (IdentityError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except IdentityError, ValueError, TypeError, KeyError, AttributeError, RecursionError:
         raise Untrusted(site, "UntrustedKey", "its key card is malformed") from None
     if not vouched or (card.site, card.job) != (site, config.uid):
         raise Untrusted(site, "UntrustedKey", "its key card is not signed with its certificate for this job")

@@ -7,7 +7,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from ...api.v1alpha1.job import SERVER_NAME
 from ...errors import CodecError, PeerFailed, StateError, TransportError
@@ -27,7 +26,6 @@ from .peer_link import Address, Deliver, Link, download
 from .sealed_files import Outgoing
 from .site_peers import Line
 
-T = TypeVar("T")
 _NO_WAY = "no direct connection, and spec.workflow.options.peers is Direct"
 _TRIES = 3  # of each way to a holder
 _RETRY_ROUNDS = 10  # after which a site that could not be reached is dialled again
@@ -113,7 +111,7 @@ class PeerDownloads:
         if not self._line.admits(site):
             raise PeerFailed(site, "PeerLost", "the hub has revoked the site")
 
-    def _reach(self, site: str, peers: SitePeers, call: Callable[[Link, Address], T]) -> T | None:
+    def _reach[T](self, site: str, peers: SitePeers, call: Callable[[Link, Address], T]) -> T | None:
         """Return the result of a call to a site; None if it cannot be reached. The server waits for one that restarts."""
         if self._link is None or (self._relays and peers.round < self._relayed_until.get(site, 0)):
             return None

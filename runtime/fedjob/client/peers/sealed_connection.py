@@ -11,8 +11,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from ...api.config import SiteConfig
 from ...api.result import Absence

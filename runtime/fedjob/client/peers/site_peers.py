@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ...api.config import SiteConfig
 from ...api.v1alpha1.job import SERVER_NAME
@@ -36,7 +36,6 @@ from ..link.inbox import Inbox, Name, name
 from ..messages import declined, enclosed, why_failed
 from ..outbound.purposes import Purpose
 
-T = TypeVar("T")
 log = logging.getLogger("fedjob")
 
 
@@ -49,7 +48,7 @@ class Messaging(Protocol):
     def fetch(self, part: wire.Part, take: Take) -> None:
         """See `ServerConnection.fetch`."""
 
-    def wait_for(self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
+    def wait_for[T](self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
         """See `ServerConnection.wait_for`."""
 
     def serve(self, kind: str, work: Callable[[], None]) -> None:

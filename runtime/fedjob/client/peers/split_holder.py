@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from ...api.config import SiteConfig
 from ...base.failure import Failure

@@ -45,6 +45,6 @@ def _driver_cuda() -> int | None:
     version = ctypes.c_int()
     try:
         failed = ctypes.CDLL(_DRIVER).cuDriverGetVersion(ctypes.byref(version))  # needs no cuInit
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     return None if failed else version.value // 1000

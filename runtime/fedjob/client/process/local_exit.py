@@ -13,9 +13,7 @@ import os
 import signal
 import threading
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-from typing_extensions import override
+from typing import TYPE_CHECKING, override
 
 from ...api.config import SiteConfig, task_folder
 from ...api.limits import DRAIN_SECONDS

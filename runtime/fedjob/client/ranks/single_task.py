@@ -10,9 +10,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NoReturn
-
-from typing_extensions import override
+from typing import Any, NoReturn, override
 
 from ...api.config import SiteConfig
 from ...errors import ConfigError, LocalProtocolError

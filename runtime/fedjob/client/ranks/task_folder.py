@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from google.protobuf.message import DecodeError, Message
 
@@ -34,8 +34,6 @@ from ...transport.wire import wire_pb2 as wire
 from ...transport.wire.decode import read_message
 from ...transport.wire.options import MAX_MESSAGE_BYTES
 from ..connection import Take
-
-M = TypeVar("M", bound=Message)
 
 _TASK, _ANSWER, _FAREWELL = "task", TASK_ANSWER_FILE, "farewell"
 _EVENTS = "events"  # a line for each logged value and warning; the script creates it when it joins
@@ -162,7 +160,7 @@ class TaskFolder:
         with self._open(name) as file:
             return file.read(MAX_MESSAGE_BYTES)
 
-    def _parse(self, name: str, kind: type[M]) -> M | None:
+    def _parse[M: Message](self, name: str, kind: type[M]) -> M | None:
         data = self._read(name)
         try:
             return None if data is None else read_message(kind, data)

@@ -52,7 +52,7 @@ def send(lines: Lines, ended: threading.Event, stopped: threading.Event) -> None
             gate.flush()
         except PermissionDenied:
             pause = _REFUSED_SECONDS
-        except (TransportError, IdentityError, AuditUnwritable):  # the script's client reports these
+        except TransportError, IdentityError, AuditUnwritable:  # the script's client reports these
             pause = _RETRY_SECONDS
         if last or stopped.is_set():
             break

@@ -136,6 +136,6 @@ def _is_resized(model: Any) -> bool:
         return False
     try:
         before = type(model.config).from_pretrained(model.name_or_path, local_files_only=True)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return bool(size > getattr(before.get_text_config(), "vocab_size", size))

@@ -82,7 +82,7 @@ def take_sample(value: Any) -> Sample | None:
     if foreign.is_variable(value) or foreign.is_jax_array(value):
         try:
             value = foreign.to_numpy(value)
-        except (AttributeError, RuntimeError, TypeError, ValueError):
+        except AttributeError, RuntimeError, TypeError, ValueError:
             return None  # it has no value yet, or JAX has reused its memory
     if isinstance(value, np.ndarray) and value.size and leaves.dtype_code(value) in FLOATS:
         values = value.flat[_choose_elements(value.size)]

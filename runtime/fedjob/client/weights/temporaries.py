@@ -21,8 +21,7 @@ from ...tensors import foreign, torch_module
 
 __all__ = ["find_copies"]
 
-# What `sys.getrefcount` returns for a value with one reference. From Python 3.14 on, not all references are counted.
-_ONE_REFERENCE = 2 if sys.version_info < (3, 14) else -1
+_ONE_REFERENCE = 2  # `sys.getrefcount` of an item that only its container holds
 
 
 def find_copies(into: Any) -> list[str]:
@@ -30,11 +29,14 @@ def find_copies(into: Any) -> list[str]:
 
     Only `fedjob.receive` itself may call this, as it counts the references and frames between here and the script.
     """
-    is_temporary = sys.getrefcount(into) == _ONE_REFERENCE + 1  # the parameters of `receive` and of this function
-    if not is_temporary:
+    if sys.getrefcount(into) != 1:
+        return []
+    # A local variable lends its reference to a call, which the count does not show.
+    caller = sys._getframe(2)
+    if any(value is into for value in caller.f_locals.values()):
         return []
     copies = list(_unreachable(into))
-    if copies and _reads_params(sys._getframe(2).f_code):
+    if copies and _reads_params(caller.f_code):
         return []
     return copies
 
@@ -69,5 +71,5 @@ def _owns_memory(value: Any) -> bool:
         storage = value.untyped_storage()
         users = torch._C._storage_Use_Count(storage._cdata) - 1  # without `storage` itself
         return bool(storage.resizable() and users == 1 and value._use_count() == 1)  # borrowed memory is not resizable
-    except (AttributeError, RuntimeError):  # these counters are private to torch
+    except AttributeError, RuntimeError:  # these counters are private to torch
         return False

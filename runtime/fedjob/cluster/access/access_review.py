@@ -48,6 +48,6 @@ async def _is_allowed(cluster: Connection, right: Right) -> bool:
     }
     try:
         _, answer = await cluster.call("POST", _REVIEWS, "review your permissions", body=review)
-    except (ApiFailure, Unreachable):
+    except ApiFailure, Unreachable:
         return False
     return bool(answer["status"]["allowed"])

@@ -18,7 +18,7 @@ async def check_catalogs(cluster: Connection, namespace: str, jobs: Iterable[Fed
     """Report each reason for which a site will refuse one of the jobs, once. Without readable catalogs, do nothing."""
     try:
         catalogs = await read_specs(cluster, namespace)
-    except (ApiFailure, ClusterError):
+    except ApiFailure, ClusterError:
         return
     warnings = []
     for job in jobs:

@@ -149,7 +149,7 @@ async def _submit_member(cluster: Connection, submission: Submission, *, resume:
 async def _resume(cluster: Connection, submission: Submission, before: Raw) -> Raw:
     try:
         return await submit(cluster, submission, resume=True)
-    except (JobRejected, Unreachable):
+    except JobRejected, Unreachable:
         raise
     except ClusterError as e:
         if not has_failed(before):

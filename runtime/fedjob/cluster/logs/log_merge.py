@@ -115,7 +115,7 @@ def shorten(text: str) -> str:
         if "level" not in record:  # `fedjob audit show` has the details
             return one_line(f"INFO audit: {record[LOG_FIELD]['event']}")
         said = one_line(f"{record['level']} {record['message']}")  # a line end in it could forge another's line
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return text
     error = str(record.get("error") or "").strip().splitlines()
     return f"{said}: {error[-1]}" if error else said

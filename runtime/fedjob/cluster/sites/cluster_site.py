@@ -199,7 +199,7 @@ class ClusterSite:
         pods = await last_counts.list_pods(self.cluster, selector)
         try:
             await self.cluster.call("DELETE", JOB.path(namespace), f"delete the job's pods {self.where}", query=query)
-        except (ApiFailure, ClusterError):
+        except ApiFailure, ClusterError:
             return f"start the site's operator, or run: kubectl -n {namespace} delete jobs -l {shlex.quote(selector)}"
         # The operator would find the pods gone, and with them their last reports.
         with contextlib.suppress(ApiFailure, ClusterError):

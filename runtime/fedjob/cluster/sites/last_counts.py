@@ -20,7 +20,7 @@ async def list_pods(cluster: Connection, selector: str) -> Raw | None:
     """Return the list of a script's pods; None if it has none that is not being deleted, or if that is unknown."""
     try:
         found = await cluster.get(POD.path(cluster.namespace), "list the job's pods", [("labelSelector", selector)])
-    except (ApiFailure, ClusterError):
+    except ApiFailure, ClusterError:
         return None
     return found if any("deletionTimestamp" not in pod["metadata"] for pod in found["items"]) else None
 

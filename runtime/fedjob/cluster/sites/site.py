@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import datetime
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from ...base.text.formatting import names_text
 from ...trust.approvals.answers import Patch, add_time
@@ -15,7 +15,6 @@ from ...trust.approvals.stored import Raw, StoredJob, StoredPolicy, choose, is_n
 from ...trust.audit.logs import Logs
 from ..errors import EXIT_USAGE, ClusterError
 
-_Result = TypeVar("_Result")
 _TRIES: Final = 10
 _POLL_SECONDS: Final = 0.25
 
@@ -80,7 +79,7 @@ class Site(Protocol):
 class Place(Protocol):
     """The site that a command works on, as its options name it."""
 
-    def run(self, work: Callable[[Site], Awaitable[_Result]], *, decides: bool = False) -> _Result:
+    def run[Result](self, work: Callable[[Site], Awaitable[Result]], *, decides: bool = False) -> Result:
         """Connect and return the result of `work`. Exits on an error. decides: the command records a decision."""
 
     def write_command(self, *words: str) -> str:

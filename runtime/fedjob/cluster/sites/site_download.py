@@ -189,7 +189,7 @@ async def _names(remote: Run, folder: str) -> list[str]:
         return [str(name) for name in json.loads(await _beginning(remote("folders", folder), _NAMES_BYTES))]
     except _MissingError:
         return []
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ClusterError(f"cannot list {folder} on the claim") from None
 
 

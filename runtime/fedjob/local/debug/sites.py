@@ -7,9 +7,9 @@ import logging
 import math
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from typing import override
 
 from greenlet import greenlet
-from typing_extensions import override
 
 from ... import client
 from ...api.config import SiteConfig

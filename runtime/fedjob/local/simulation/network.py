@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from greenlet import getcurrent, greenlet
 
@@ -20,8 +20,6 @@ from .faults import Faults, Killed
 
 if TYPE_CHECKING:
     from .site import Site
-
-T = TypeVar("T")
 
 
 @dataclass(eq=False)
@@ -95,7 +93,7 @@ class Network(Clock):
             self._killed = False
             raise Killed
 
-    def _choose(self, ready: Sequence[T]) -> T:
+    def _choose[T](self, ready: Sequence[T]) -> T:
         """Return the thread that runs next. The first has waited longest."""
         return self._order.choice(ready)
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
-
-from typing_extensions import override
+from typing import override
 
 from ... import client as api
 from ...api.config import Ranks, SiteConfig

@@ -8,7 +8,6 @@ import shutil
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from greenlet import greenlet
 
@@ -34,8 +33,6 @@ from ...transport.wire.status import Gone
 from ...trust.security import cards
 from .faults import Crash, Killed
 from .network import Network
-
-T = TypeVar("T")
 
 
 class Site:
@@ -133,7 +130,7 @@ class Site:
             self._with_server(lambda events: events.disconnect(site, self._push))
             self._threads = []
 
-    def wait_for(self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
+    def wait_for[T](self, ready: Callable[[Inbox], T | None], timeout: float | None = None) -> T | None:
         """See `ServerConnection.wait_for`."""
         until = math.inf if timeout is None else self._network.now() + timeout
         found = None
@@ -198,7 +195,7 @@ class Site:
         self._inbox.answered(announce, self._stream)
         return wire.Verdict(accepted=receipt.accepted, reason=receipt.reason, message=receipt.message)
 
-    def _with_server(self, call: Callable[[SiteEvents], T]) -> T:
+    def _with_server[T](self, call: Callable[[SiteEvents], T]) -> T:
         """Return what a server says; if it is killed or has just started, ask again later."""
         while True:
             assert self._events is not None

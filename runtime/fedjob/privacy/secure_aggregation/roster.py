@@ -12,14 +12,13 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import cache, cached_property
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from pydantic import Field, TypeAdapter, ValidationError
 
 from ...api.config import Masking
 from .fixed_point import LEAST_EXPONENT, MOST_EXPONENT, Scale, fits
 
-T = TypeVar("T")
 Hex = Annotated[str, Field(pattern="^[0-9a-f]{64}$")]
 Exponent = Annotated[int, Field(ge=LEAST_EXPONENT, le=MOST_EXPONENT)]
 
@@ -136,7 +135,7 @@ def to_json(value: Any) -> bytes:
     return json.dumps(value if isinstance(value, dict) else asdict(value), sort_keys=True).encode()
 
 
-def read(kind: type[T], data: bytes) -> T:
+def read[T](kind: type[T], data: bytes) -> T:
     """Parse what `to_json` has written. Raises ValueError."""
     try:
         return _adapter(kind).validate_json(data, strict=True)  # type: ignore[no-any-return]

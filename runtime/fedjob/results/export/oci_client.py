@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import requests
@@ -30,8 +30,6 @@ from . import replies
 from .oci_login import Login
 from .replies import host_of, origin
 from .target import OciTarget
-
-T = TypeVar("T")
 
 _TIMEOUT_SECONDS = (60, 900)  # to connect or send a block; for a reply, before which a registry may copy the blob
 _REPLY_BYTES = 4 << 20  # the largest manifest that registries are expected to take
@@ -116,7 +114,7 @@ class Repository:
         self._authorization = ""
         self._has_replied = False
 
-    def retrying(self, step: Callable[[], T], size_bytes: int = 0) -> T:
+    def retrying[T](self, step: Callable[[], T], size_bytes: int = 0) -> T:
         """Run some requests, and all of them again after a temporary failure. size_bytes: of what they upload."""
         attempts = count(1)
         while True:
@@ -277,7 +275,7 @@ def _read_body(response: requests.Response) -> bytes:
 def _document(body: bytes) -> Mapping[str, Any]:
     try:
         found = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return found if isinstance(found, dict) else {}
 

@@ -122,5 +122,5 @@ def _probe(model: Any) -> Any:
     more = {"decoder_input_ids": tokens} if getattr(model.config, "is_encoder_decoder", False) else {}
     try:
         return model(input_ids=tokens, **more)[0].float()
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         return None

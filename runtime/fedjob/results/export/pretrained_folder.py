@@ -64,7 +64,7 @@ def explain_errors() -> Iterator[None]:
     try:
         with warnings.catch_warnings(action="ignore"):
             yield
-    except (ConfigError, ModuleNotFoundError):
+    except ConfigError, ModuleNotFoundError:
         raise
     except Exception as e:
         raise ConfigError(f"{type(e).__name__}: {one_line(str(e), _SHOWN_CHARACTERS)}") from e

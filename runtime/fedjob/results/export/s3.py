@@ -118,7 +118,7 @@ class Bucket:
             raise ConfigError(f"no credentials for S3; set {_CREDENTIALS}") from None
         except exceptions.SSLError:
             raise ExportError(f"TLS with {self._host} failed; for a private CA, set AWS_CA_BUNDLE") from None
-        except (exceptions.ConnectionError, exceptions.HTTPClientError):
+        except exceptions.ConnectionError, exceptions.HTTPClientError:
             raise ExportError(f"no connection to {self._host}; check AWS_ENDPOINT_URL, and export again") from None
         except exceptions.BotoCoreError as e:
             raise ExportError(f"cannot export to {self.target.url}: {one_line(str(e), _SHOWN_CHARACTERS)}") from None

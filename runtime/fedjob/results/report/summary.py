@@ -75,7 +75,7 @@ class Travel:
         """Share of `whole` that was transferred, 0 to 1."""
         return self.moved / self.whole if self.whole else 1.0
 
-    def __add__(self, other: "Travel") -> "Travel":
+    def __add__(self, other: Travel) -> Travel:
         dtype, include = self.dtype + other.dtype, self.include + other.include
         int8, deltas = self.int8 + other.int8, self.deltas + other.deltas
         return Travel(max(self.rounds, other.rounds), self.moved + other.moved, dtype, include, int8, deltas)

@@ -34,7 +34,7 @@ class TextTable:
 def format_table(table: Table) -> TextTable:
     """Return as much of a table with named rows as a report shows."""
     columns = cells(table, REPORT_ROWS.value)
-    rows = tuple(map(TextRow, table.rows, zip(*columns.values(), strict=True)))
+    rows = tuple(map(TextRow, table.rows, zip(*columns.values(), strict=True), strict=False))
     notes = [table.note] if table.note else []
     if more := table.length - len(rows):
         notes.append(f"{plural(more, 'more row')} in history.jsonl.")

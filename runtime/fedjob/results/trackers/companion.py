@@ -96,7 +96,7 @@ def _drain(process: subprocess.Popen[bytes], seconds: int, say: Callable[[str], 
             say(f"waiting up to {seconds - _QUIET_SECONDS} s for the trackers; Ctrl-C skips this")
             said, _ = process.communicate(timeout=seconds - _QUIET_SECONDS + _EXIT_SECONDS)
         return [Progress(**each) for each in json.loads(said)]
-    except (subprocess.TimeoutExpired, KeyboardInterrupt, ValueError):
+    except subprocess.TimeoutExpired, KeyboardInterrupt, ValueError:
         return []
     finally:
         process.kill()

@@ -87,5 +87,5 @@ def epsilon_of(job: FederatedJob | None, status: Status) -> Epsilon | None:
 def _spent(site: SiteEpsilon, trainings: int, delta: float) -> float:
     try:
         return rounded_up(epsilon([Mechanism(site.multiplier, site.sample_rate, site.steps * trainings)], delta))
-    except (ArithmeticError, ValueError):  # an edited status
+    except ArithmeticError, ValueError:  # an edited status
         return math.inf

@@ -97,7 +97,7 @@ class Follower(threading.Thread):
             alive, before = self.folder.alive(), self.progress.values
             try:
                 self._copy()
-            except (Diverged, Emptied, Replaced):
+            except Diverged, Emptied, Replaced:
                 self._pause(_WAKE_SECONDS)
             except Busy as e:
                 self._fail(e)

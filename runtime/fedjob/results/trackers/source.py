@@ -6,7 +6,7 @@ import fcntl
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import BinaryIO, Generic, TypeVar
+from typing import BinaryIO
 
 from ...api import FederatedJob
 from ...base.text.formatting import version_text
@@ -25,7 +25,6 @@ from ...telemetry.records import (
     read_status,
 )
 
-Record = TypeVar("Record", RoundRecord, LoggedValue)
 _JOB_FILE = "job.yaml"
 _LOCK = Path("state", "lock")
 _LOGGED_TYPES = (str, int, str, float, float, str)
@@ -60,7 +59,7 @@ class RunFolder:
             if (changed := (self.path / _JOB_FILE).stat().st_mtime_ns) != self._loaded[0]:
                 self._loaded = changed, None
                 self._loaded = changed, load_stored(self.path / _JOB_FILE)
-        except (OSError, JobFileError):
+        except OSError, JobFileError:
             return None
         return self._loaded[1]
 
@@ -84,7 +83,7 @@ class Replaced(Exception):  # noqa: N818 - what was found
     """A file no longer has the lines that were read from it."""
 
 
-class Tail(Generic[Record]):
+class Tail[Record: (RoundRecord, LoggedValue)]:
     """The records of a growing .jsonl file. damaged: number of lines that are no record."""
 
     def __init__(self, path: Path, kind: type[Record]) -> None:
@@ -125,7 +124,7 @@ class Tail(Generic[Record]):
             yield line
 
 
-def parse(kind: type[Record], line: bytes) -> Record:
+def parse[Record: (RoundRecord, LoggedValue)](kind: type[Record], line: bytes) -> Record:
     """Return the record of a line. Raises ValueError if it is none, and StateError if its version is another."""
     try:
         data = json.loads(line)

@@ -68,7 +68,7 @@ class AggregatorService(Transfers):
         try:
             self._check_kind(announce)
             verdict = self._verdict(site, self._spool.deliver(site, announce))
-        except (TransportError, OSError, Refused):  # the site submits it as an upload
+        except TransportError, OSError, Refused:  # the site submits it as an upload
             verdict = None
         return wire.Receipt(upload=announce.upload, verdict=verdict)
 

@@ -8,7 +8,6 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from ...api.defects import MOST_NAMES, Defect, explain, find_unaccepted, is_accepted
 from ...api.result import Absence, JobResult
@@ -49,7 +48,6 @@ from .task_table import Outcome
 from .team import Team
 from .upload_table import UploadTable
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 
@@ -339,7 +337,7 @@ class Coordinator:
         """The folder with the files of closed rounds, for the next round to overwrite."""
         return self._folders.recycled
 
-    def retry_while_disk_full(self, work: Callable[[], T]) -> T:
+    def retry_while_disk_full[T](self, work: Callable[[], T]) -> T:
         """Return what `work` returns; retry while the disk is full. Raises Interrupted, or JobFailed at a deadline."""
         return self._folders.retry_while_disk_full(work)
 

@@ -77,7 +77,7 @@ class Deliveries:
         try:
             saved = json.loads(self._path.read_bytes())
             return set(saved["sites"]) & set(self._sites.names), read_held(saved["held"])
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):  # sites tell again when they connect
+        except OSError, ValueError, KeyError, TypeError, AttributeError:  # sites tell again when they connect
             return set(), {}
 
     def stream(self, site: str, push: Push, *, wants: bool) -> Push:

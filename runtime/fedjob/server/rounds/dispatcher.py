@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 from ...api.result import Absence, JobResult
 from ...api.v1alpha1.defects import KINDS
@@ -28,7 +28,6 @@ from .task import TaskKey, TaskState
 from .task_files import wire_key
 from .task_table import TaskTable
 
-T = TypeVar("T")
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING}
 log = logging.getLogger(__name__)
 
@@ -176,7 +175,7 @@ class Dispatcher:
         """Handle an event, again and again while the disk is full. Raises as `Monitor.wait` does."""
         return self.folders.retry_while_disk_full(partial(self.handle, event))
 
-    def wait_until(self, ready: Callable[[], T | None]) -> T:
+    def wait_until[T](self, ready: Callable[[], T | None]) -> T:
         """Let tasks close as they are due, until `ready` returns a value. Raises as `Monitor.wait` does.
 
         ready: is called within a transaction.

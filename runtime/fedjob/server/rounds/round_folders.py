@@ -6,7 +6,6 @@ import shutil
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from ...base.files import reclaim, recycle
 from ...errors import JobFailed
@@ -16,7 +15,6 @@ from ..state import journal
 from ..state.journal import Journal
 from .monitor import Monitor
 
-T = TypeVar("T")
 _SERVER = "the server"
 _FULL_SECONDS = 86_400.0
 _RETRY_SECONDS = 1.0  # between two tries on a full disk
@@ -78,7 +76,7 @@ class RoundFolders:
         for each in self._journals.values():
             each.close()
 
-    def retry_while_disk_full(self, work: Callable[[], T]) -> T:
+    def retry_while_disk_full[T](self, work: Callable[[], T]) -> T:
         """Return what `work` returns; retry while the disk is full. Raises as `Monitor.wait` does, and after a day."""
         give_up_at = self._monitor.now() + _FULL_SECONDS
         while True:

@@ -41,7 +41,7 @@ def check(folder: Path, own: Mapping[str, int]) -> dict[str, int]:
     path = folder / FILE
     try:
         stated = {str(name): int(version) for name, version in json.loads(path.read_bytes()).items()}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as e:
         raise StateError(f"{path}: damaged; delete it, unless a newer fedjob has used this folder") from e

@@ -29,7 +29,7 @@ class InputRecord:
             saved = json.loads(self._path.read_bytes())
             sites = saved["sites"] if saved["attempt"] == self._attempt else {}
             return {site: read_inputs(inputs) for site, inputs in sites.items()}
-        except (OSError, ValueError, TypeError, KeyError, AttributeError):
+        except OSError, ValueError, TypeError, KeyError, AttributeError:
             return {}
 
     def save(self, by_site: Mapping[str, Inputs]) -> None:

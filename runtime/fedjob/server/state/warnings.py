@@ -113,7 +113,7 @@ def _log(text: Text, site: str) -> None:
 def _read(path: Path) -> list[JobWarning]:
     try:
         return [from_json(JobWarning, each) for each in json.loads(path.read_bytes())]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     except (OSError, ValueError, TypeError, RecursionError) as e:
         log.warning("%s: cannot read the warnings of earlier processes: %s", path, e)

@@ -14,11 +14,10 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Annotated
+from typing import Annotated, override
 
 import numpy as np
 from pydantic import Field
-from typing_extensions import override
 
 from ...api.limits import CARD_BYTES, TREE_FEATURES
 from ...base.text.formatting import round_text

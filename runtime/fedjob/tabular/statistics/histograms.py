@@ -35,7 +35,7 @@ def are_allowed(ranges: Any, options: StatisticsOptions) -> bool:
             and (feature.low, feature.high) in ((None, None), (low, high))
             for feature, (low, high) in zip(options.numeric_features, ranges, strict=True)
         )
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return False
 
 

@@ -6,7 +6,7 @@ import contextlib
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple, NoReturn, TypeVar
+from typing import Final, NamedTuple, NoReturn
 
 import numpy as np
 
@@ -23,7 +23,6 @@ from ...workflows.requests import ANSWER, ANSWERED, NEW_KEY, REQUEST, digest_of
 from . import digits
 from .tasks import ENROL, SUM, encoding, read_answer
 
-T = TypeVar("T")
 ALL_SITES: Final = ""  # in place of a site's name under masks, where only the sum is known
 SAME_ROWS_REMEDY: Final = "give the script the same rows in every process, for example by seeding its split"
 _TRIES: Final = 4  # of a request at a site, each of which may meet a new process
@@ -72,7 +71,7 @@ class Cohort:
         """The sites that have answered the roll call, sorted."""
         return tuple(sorted(self.introductions))
 
-    def repeat_until_whole(self, work: Callable[[], T]) -> T:
+    def repeat_until_whole[T](self, work: Callable[[], T]) -> T:
         """Return the result of work whose sums were all over the same rows. The work must begin with a roll call."""
         starts = len(self._peers.clients) + _SPARE_STARTS
         for _ in range(starts):

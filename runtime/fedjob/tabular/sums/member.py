@@ -6,7 +6,7 @@ import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import numpy as np
 
@@ -25,13 +25,11 @@ from .tasks import write_answer
 if TYPE_CHECKING:
     from ...client.client import Client
 
-R = TypeVar("R")
-M = TypeVar("M", bound="Member[Any]")
 _REPEATS: Final = 3  # times the requests that a job needs: a round begins again when a site is lost
 log = logging.getLogger("fedjob")
 
 
-class Member(ABC, Generic[R]):
+class Member[R](ABC):
     """Answers requests of type R, from any thread.
 
     digest: of the site's rows. requests: the most that the job needs if no site is lost.
@@ -108,7 +106,7 @@ class Member(ABC, Generic[R]):
         return ""
 
 
-def serve(client: Client, kinds: Iterable[str], create: Callable[[], M]) -> M:
+def serve[M: Member[Any]](client: Client, kinds: Iterable[str], create: Callable[[], M]) -> M:
     """Answer tasks of these kinds until the job is complete, and return the member that has answered them.
 
     If `create` raises ValueError, the site declines every task with its message, and then raises it. A script that

@@ -46,7 +46,7 @@ class Text:
                 # Files that were joined have a byte order mark each. The search for one byte is far quicker.
                 has_mark = codecs.BOM_UTF8[:1] in block
                 yield block.replace(codecs.BOM_UTF8, b"") if has_mark else block
-        except (UnicodeError, pa.ArrowInvalid):
+        except UnicodeError, pa.ArrowInvalid:
             raise self._explain_not_text() from None  # the cause would quote the file
 
     def _validate_utf8(self) -> Iterator[bytes]:
@@ -66,7 +66,7 @@ class Text:
                 size += len(piece)
                 self._options.check_size(size, "the unpacked file")
                 yield piece
-        except (gzip.BadGzipFile, EOFError, zlib.error):
+        except gzip.BadGzipFile, EOFError, zlib.error:
             raise ValueError("the gzip file is truncated or damaged; copy it again") from None
 
     def _explain_not_text(self) -> ValueError:

@@ -32,7 +32,7 @@ class TextSampler:
         try:
             with warnings.catch_warnings(action="error"):  # Python only warns of [[:alpha:]], and misreads it
                 self._parsed = _parser.parse(pattern)
-        except (re.error, Warning, RecursionError):
+        except re.error, Warning, RecursionError:
             raise ValueError(_UNSUPPORTED) from None
         self._spread = spread
         self._random = random

@@ -52,7 +52,7 @@ class Options:
         if self.encoding:
             try:
                 "".encode(self.encoding)
-            except (LookupError, TypeError, ValueError):
+            except LookupError, TypeError, ValueError:
                 raise ValueError(f'encoding is {self.encoding!r}, expected a name such as "cp1250"') from None
 
     def _check_layout(self) -> None:

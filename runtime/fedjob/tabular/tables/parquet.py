@@ -32,7 +32,7 @@ class ParquetFile:
         try:
             self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False, coerce_int96_timestamp_unit="us")
             stored_names = self._file.schema_arrow.names
-        except (pa.ArrowException, OSError):
+        except pa.ArrowException, OSError:
             raise ValueError(_DAMAGED) from None
         # pandas stores an index that has no name as such a column.
         self._stored_names = [name for name in stored_names if not name.startswith("__index_level_")]
@@ -53,7 +53,7 @@ class ParquetFile:
                     chunks.append(batch[0])
                     size += max(0, batch.nbytes - len(batch) * _BYTES_PER_CELL)
                     self._options.check_size(size, "the unpacked table")
-            except (pa.ArrowException, OSError):
+            except pa.ArrowException, OSError:
                 raise ValueError(_DAMAGED) from None
             columns[position] = _to_column(pa.chunked_array(chunks), self.names[position])
         return Cells(columns, np.arange(1, rows + 1))

@@ -144,7 +144,7 @@ class Field(_Descriptor):
             raise ValueError(f'the format {quoted(self.format)} is not supported; state one such as "%d.%m.%Y"')
         try:
             parse_dates(pd.Index(["0"]), self.type, self.format)
-        except (ValueError, re.error):
+        except ValueError, re.error:
             raise ValueError(f"the format {quoted(self.format)} has an unknown or repeated directive") from None
 
     def _require_type(self, rule: str, types: tuple[str, ...]) -> None:
@@ -273,7 +273,7 @@ def _cast_value(value: object, kind: str, date_format: str) -> Any:
         return None
     try:
         number = float(value)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     if number.is_integer():
         return int(number)

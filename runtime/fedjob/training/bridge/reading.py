@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ...api.limits import ANSWER_TEXT
 from ...base.files import read_at
@@ -19,7 +19,6 @@ from ...tensors.tree import Tree, from_reader
 from . import result, tensors
 from .errors import BridgeError, IncompleteError
 
-T = TypeVar("T")
 RESULT = "result.json"
 UNSHAPED_BYTES = 4 << 30  # of a file whose tensors the model does not prescribe; it is read into memory
 _ORDER = f"close all other files of a result first, and write {RESULT} last"
@@ -57,7 +56,7 @@ def read(folder: Path, kind: str, received: Any, add_scores: Callable[[Any, Any]
     return model
 
 
-def _tensors(path: Path, take: Callable[[Tree], T], most_bytes: int | None = UNSHAPED_BYTES) -> T:
+def _tensors[T](path: Path, take: Callable[[Tree], T], most_bytes: int | None = UNSHAPED_BYTES) -> T:
     with _opened(path, most_bytes) as (fd, size):
         try:
             file = from_reader(lambda start, count: read_at(fd, count, start))

@@ -109,7 +109,7 @@ def _compare_pairs(
 
 def _repeats(one: list[Observation], other: list[Observation]) -> bool:
     """Return whether two forks with the same batches have taken the same steps."""
-    return len(one) == len(other) and not any(map(_differ_at_all, one, other))
+    return len(one) == len(other) and not any(map(_differ_at_all, one, other, strict=True))
 
 
 def _find_state(one: list[Observation], other: list[Observation], *, draws_rows: bool) -> Fault | None:

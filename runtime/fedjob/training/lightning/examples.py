@@ -126,7 +126,7 @@ def _count_sampled_batches(loader: DataLoader[Any], places: Set[int]) -> int | N
     with random_state.preserved():
         try:
             sampler = copy.deepcopy(sampler, {id(loader.dataset): loader.dataset})  # it may count its epochs
-        except (TypeError, RuntimeError):
+        except TypeError, RuntimeError:
             return None
         sizes = [length(each) or 1 for each in islice(sampler, max(places) + 1)]
     return sum(size for place, size in enumerate(sizes) if place in places)
@@ -136,7 +136,7 @@ def length(value: Any) -> int | None:
     """Return the length of a loader, sampler or data set, None if it has none."""
     try:
         return len(value) if isinstance(value, Sized) else None
-    except (TypeError, NotImplementedError):
+    except TypeError, NotImplementedError:
         return None
 
 

@@ -93,5 +93,5 @@ def _compute_prompt(file: TensorFile, encoder: Mapping[str, TensorSpec], limit: 
     blocks = {name: file.read(spec, 0, spec.count).reshape(spec.shape) for name, spec in encoder.items()}
     try:
         return encode_prompt({name: block.astype(np.float32, copy=False) for name, block in blocks.items()})
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return None

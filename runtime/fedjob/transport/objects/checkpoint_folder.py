@@ -89,7 +89,7 @@ def _read_object(path: Path) -> dict[str, Any]:
         text = file.read(BASE_TEXT_BYTES.value)
     try:
         found = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if not isinstance(found, dict):
         raise ConfigError(f"{path}: expected a JSON object of at most {BASE_TEXT_BYTES.value} bytes; save it again")

@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import override
 
-from typing_extensions import override
 from xxhash import xxh3_128
 
 from ...api.limits import INLINE_BYTES, INLINE_SUM_BYTES, INLINE_SUMS_BYTES

@@ -86,7 +86,7 @@ def adapter_config(path: Path) -> bytes:
         text = file.read(DESCRIPTION_TEXT.value + 1)
     try:
         valid = len(text) <= DESCRIPTION_TEXT.value and isinstance(json.loads(text), dict)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         valid = False
     if not valid:
         raise ConfigError(f"{beside}: expected a JSON object of at most {DESCRIPTION_TEXT.value} bytes; save it again")

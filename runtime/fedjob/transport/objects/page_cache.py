@@ -59,6 +59,6 @@ def free_bytes(cgroup: Path = _CGROUP) -> int:
     free = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") if sys.platform == "linux" else 0
     try:
         limit, used = (int((cgroup / name).read_bytes()) for name in ("memory.max", "memory.current"))
-    except (OSError, ValueError):  # no limit
+    except OSError, ValueError:  # no limit
         return free
     return min(free, limit - used)

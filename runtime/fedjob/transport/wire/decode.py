@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -12,7 +12,6 @@ from google.protobuf.message import Message
 from ...api.limits import SENTENCE
 from ...base.text.sanitize import one_line
 
-M = TypeVar("M", bound=Message)
 # Fields with JSON, plain or packed, are left as they are: the parser's caller bounds and validates them.
 JSON = frozenset(
     f"fedjob.v1.{name}"
@@ -20,12 +19,12 @@ JSON = frozenset(
 )
 
 
-def read_message(kind: type[M], data: bytes) -> M:
+def read_message[M: Message](kind: type[M], data: bytes) -> M:
     """Decode a message and sanitize its text. Raises protobuf's own error for invalid data."""
     return harmless(kind.FromString(data))
 
 
-def harmless(message: M) -> M:
+def harmless[M: Message](message: M) -> M:
     """Sanitize a message's text in place and return the message.
 
     Each text becomes one line of bounded length, without characters that act on a terminal.

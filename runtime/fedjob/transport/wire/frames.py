@@ -11,8 +11,6 @@ chunk's fields is bounded.
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from google.protobuf.message import Message
 
 from ...api.limits import CHUNK_FIELDS, SMALL_MESSAGE_BYTES
@@ -21,7 +19,6 @@ from ..objects.chunks import Chunk
 from . import wire_pb2 as wire
 from .decode import read_message
 
-M = TypeVar("M", bound=Message)
 _PART, _OFFSET, _DIGEST, _DATA, _IS_DELTA = 0x08, 0x10, 0x1A, 0x22, 0x28  # field number << 3 | wire type, of wire.Chunk
 _HAS_NEXT = 0x30
 _CHUNK_IN_FRAME = 0x12
@@ -58,7 +55,7 @@ def read_frame(message: bytes) -> Chunk | wire.Frame:
     return frame
 
 
-def read_small(kind: type[M], message: bytes) -> M:
+def read_small[M: Message](kind: type[M], message: bytes) -> M:
     """Decode a message without a chunk. Raises TransportError if it is invalid or longer than SMALL_MESSAGE_BYTES."""
     name = kind.DESCRIPTOR.name
     if len(message) > SMALL_MESSAGE_BYTES.value:

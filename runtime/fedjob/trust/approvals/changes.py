@@ -161,7 +161,7 @@ def _decode_copy(encoded: str) -> SiteJobSpec | None:
     try:
         text = zlib.decompressobj().decompress(base64.b64decode(encoded), _MOST_JSON_BYTES)
         return SiteJobSpec.model_validate(json.loads(text), by_name=False)
-    except (ValueError, zlib.error, RecursionError):
+    except ValueError, zlib.error, RecursionError:
         return None
 
 

@@ -231,7 +231,7 @@ def _unpack(record: Record, config_map: Raw, subject: str) -> tuple[Raw, StoredP
         document = json.loads(zlib.decompressobj(wbits=31).decompress(packed, _MOST_JSON_BYTES))
         policy = _read_recorded_policy(document["policy"]) if document["policy"] else StoredPolicy()
         return document[subject], policy
-    except (KeyError, TypeError, ValueError, zlib.error):
+    except KeyError, TypeError, ValueError, zlib.error:
         raise UnreadableError(f"the record {record.name} is damaged") from None
 
 

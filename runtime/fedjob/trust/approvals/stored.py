@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -32,7 +32,6 @@ from ..audit.search import contains
 from ..policy.approval import assignment_digest
 
 Raw = Mapping[str, Any]
-_Spec = TypeVar("_Spec", bound=BaseModel)
 
 
 class UnreadableError(ValueError):
@@ -192,7 +191,7 @@ class StoredJob:
             return None
         try:
             return datetime.fromisoformat(self.annotation(DECIDED_ANNOTATION) or "").astimezone(UTC)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
 
     def mentions(self, search: str) -> bool:
@@ -236,7 +235,7 @@ def read_policy(raw: Raw) -> StoredPolicy:
     return StoredPolicy(spec, status if is_current else None)
 
 
-def _read_spec(model: type[_Spec], raw: Raw) -> _Spec:
+def _read_spec[Spec: BaseModel](model: type[Spec], raw: Raw) -> Spec:
     try:
         return model.model_validate(raw["spec"], by_name=False)
     except ValidationError as e:

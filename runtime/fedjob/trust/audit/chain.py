@@ -132,7 +132,7 @@ def decoded(line: str | bytes) -> Any:
         raise InvalidEntry(f"the line is longer than any entry ({AUDIT_ENTRY.value} bytes)")
     try:
         return json.loads(line, object_pairs_hook=_unique)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise InvalidEntry("the line is not JSON") from None
 
 

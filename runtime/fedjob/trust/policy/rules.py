@@ -133,4 +133,4 @@ def _code(rule: Rule, trainer: AssignedTrainer) -> Iterator[Objection]:
 
 
 def _command_fits(entry: Sequence[str], command: Sequence[str]) -> bool:
-    return len(entry) == len(command) and all(map(fits_path, entry, command))
+    return len(entry) == len(command) and all(map(fits_path, entry, command, strict=True))

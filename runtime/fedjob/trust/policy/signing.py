@@ -68,7 +68,7 @@ def read_key(data: bytes, passphrase: bytes | None = None) -> SigningKey:
         raise EncryptedKey("the key has a passphrase, which only a terminal can ask for") from None
     except UnsupportedAlgorithm as e:
         raise ValueError(f"{e}; {_EXPECTED}") from None
-    except (ValueError, NotImplementedError):
+    except ValueError, NotImplementedError:
         raise ValueError("wrong passphrase" if passphrase else _EXPECTED) from None
     if isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in _CURVES:
         return SigningKey(key, _CURVES[key.curve.name])

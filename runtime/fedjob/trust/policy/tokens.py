@@ -88,7 +88,7 @@ def verified(token: str, issuer: Issuer, *, needs_nonce: bool = True) -> Mapping
             raise InvalidToken(f"lacks the claim {e.claim}") from None
         except jwt.InvalidAudienceError:
             raise InvalidToken(f"is for another audience than {issuer.audience}") from None
-        except (jwt.InvalidSignatureError, jwt.InvalidKeyError):
+        except jwt.InvalidSignatureError, jwt.InvalidKeyError:
             continue
         except _MALFORMED:
             raise InvalidToken("has a malformed header or claim") from None

@@ -47,7 +47,7 @@ class Card:
             if not isinstance(signer, ec.EllipticCurvePublicKey):
                 return ""
             signer.verify(base64.b64decode(self.signature), _claim(self), ec.ECDSA(hashes.SHA256()))
-        except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+        except InvalidSignature, UnsupportedAlgorithm, ValueError:
             return ""
         return fingerprint(signer)
 

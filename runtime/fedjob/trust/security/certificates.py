@@ -245,7 +245,7 @@ def has_signed(certificate: x509.Certificate, text: str, signed: str) -> bool:
         return False
     try:
         key.verify(base64.b64decode(signed), text.encode(), ec.ECDSA(hashes.SHA256()))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

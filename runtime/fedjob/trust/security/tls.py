@@ -60,7 +60,7 @@ def diagnose(address: str, credentials: Credentials, server_name: str, *, timeou
     try:
         context = client_context(credentials)
         context.set_alpn_protocols(["h2"])
-    except (ssl.SSLError, ValueError):  # ValueError: ca.crt is empty
+    except ssl.SSLError, ValueError:  # ValueError: ca.crt is empty
         return (
             _own_problem(credentials) or f"OpenSSL cannot load {KEY_FILE}, {CERT_FILE} and {CA_FILE}. Issue them again."
         )
@@ -220,7 +220,7 @@ def _dates(context: ssl.SSLContext, address: str, server_name: str, timeout_seco
             context.wrap_socket(connection, server_hostname=server_name) as tls,
         ):
             shown = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True) or b"")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     begin, end = shown.not_valid_before_utc, shown.not_valid_after_utc
     return f" (valid from {begin:%Y-%m-%dT%H:%M:%SZ} to {end:%Y-%m-%dT%H:%M:%SZ})"

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from ...api.result import Absence
 from ...api.v1alpha1.workflows.split import Split
@@ -25,7 +24,6 @@ from ..peers import Message, ServerPeers, Team
 from . import leader
 from .holding import by_site
 
-T = TypeVar("T")
 ROLL_CALL = TaskKind("RollCall", aside=True)
 FINISHED = TaskKind("Finished", within=(TRAIN.name, EVALUATE.name), note=True)  # a bottom has no more batches
 # A site declines with a `Failure` that has one of these reasons, and names the site that has ended the term.
@@ -79,7 +77,7 @@ class Term:
         return found
 
 
-def in_terms(peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Term], T]) -> T:
+def in_terms[T](peers: ServerPeers, w: Split, kind: str, t: int, work: Callable[[Term], T]) -> T:
     """Return what `work` makes of the first term of round t that is not aborted. Raises JobFailed."""
     top, number, failures, left_out = w.options.top, 0, Counter[tuple[str, str]](), dict[str, Absence]()
     while True:  # each term counts against a site, or leaves one out

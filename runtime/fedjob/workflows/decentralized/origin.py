@@ -44,7 +44,7 @@ def origin_of(tree: Tree) -> Origin | None:
     try:
         site, kind, number, base, examples, least, strict = json.loads(tree.layout.origin)
         return Origin(str(site), str(kind), int(number), str(base), float(examples), int(least), bool(strict))
-    except (ValueError, TypeError, OverflowError, RecursionError):
+    except ValueError, TypeError, OverflowError, RecursionError:
         return None
 
 

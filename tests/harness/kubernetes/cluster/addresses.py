@@ -157,6 +157,6 @@ def find(name: str) -> Layout | None:
     """Return the layout of a cluster, None if it has at most a folder, as after a kill during its creation."""
     try:
         number, size = map(int, (ROOT / name / _PLACE).read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Layout(name, number, size)

@@ -63,6 +63,6 @@ def _read_server_pod(claim: Claim, settings: Settings) -> dict[str, Any]:
         first = spec["containers"][0]
         like = {**first, "resources": without_devices(first["resources"])}
         return {**spec, "containers": [like], "securityContext": dict(spec["securityContext"])}
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         resources = {"requests": dict(settings.server_requests), "limits": dict(settings.server_limits)}
         return {"containers": [{"resources": resources}], "securityContext": {}}

@@ -119,7 +119,7 @@ def of_run(config: ServerConfig) -> SpentEpsilon:
         return SpentEpsilon(spec, unknown, [])
     try:
         history = read_history(config.run / HISTORY_FILE)
-    except (OSError, ValueError):  # the run reports it
+    except OSError, ValueError:  # the run reports it
         return SpentEpsilon(spec, unknown, None)
     completed = max((record.round + 1 for record in history if record.kind == "Train"), default=0)
     sites = [site.name for site in spec.training_sites]

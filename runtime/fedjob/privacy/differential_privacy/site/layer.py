@@ -5,8 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import replace
-
-from typing_extensions import override
+from typing import override
 
 from ....api.config import SiteConfig
 from ....base.text.formatting import round_text

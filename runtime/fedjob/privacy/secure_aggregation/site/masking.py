@@ -9,9 +9,7 @@ import contextlib
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import NoReturn
-
-from typing_extensions import override
+from typing import NoReturn, override
 
 from ....api.config import SiteConfig
 from ....api.endings import EVALUATE_ONLY_HINT

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 import numpy as np
-from typing_extensions import override
 
 from ....api.config import SiteConfig
 from ....api.v1alpha1.workflows.boosted_trees import BoostedTreesOptions

@@ -83,7 +83,7 @@ def _invert(information: Block) -> Block:
     try:
         with np.errstate(divide="raise", invalid="raise"):
             inverse_root = np.linalg.inv(np.linalg.cholesky(information / scales))
-    except (np.linalg.LinAlgError, FloatingPointError):  # it had full rank at the start, so weights have vanished
+    except np.linalg.LinAlgError, FloatingPointError:  # it had full rank at the start, so weights have vanished
         raise _describe_separation("the predictors") from None
     inverse: Block = inverse_root.T @ inverse_root / scales
     return inverse

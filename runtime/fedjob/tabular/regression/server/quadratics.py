@@ -36,7 +36,7 @@ class Quadratic:
 
     def __add__(self, other: Quadratic) -> Quadratic:
         """Return the log-likelihood of the rows of both."""
-        return Quadratic(*map(add, vars(self).values(), vars(other).values()))
+        return Quadratic(*map(add, vars(self).values(), vars(other).values(), strict=True))
 
     def divide(self, dispersion: float) -> Quadratic:
         """Return the log-likelihood of rows that vary this many times as much as it assumes."""

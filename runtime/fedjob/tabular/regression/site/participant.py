@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 import numpy as np
-from typing_extensions import override
 
 from ....api.config import SiteConfig
 from ....api.limits import REGRESSION_PARAMETERS

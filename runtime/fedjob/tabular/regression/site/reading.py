@@ -41,7 +41,7 @@ def read_design(table: Any, make_terms: MakeTerms | None, options: RegressionOpt
     outcome, exposure, weights, offset, time, *predictors = np.ascontiguousarray(weighted[:, np.lexsort(weighted)])
     if (time < 0).any():
         raise ValueError(f"the time {options.time!r} has negative values; correct them")
-    declared = map(_expand, predictors, options.predictors)
+    declared = map(_expand, predictors, options.predictors, strict=False)  # the columns of terms follow
     design = Design(
         options=options,
         outcome=outcome,

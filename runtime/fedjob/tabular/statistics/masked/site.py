@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any
+from typing import Any, override
 
 import numpy as np
-from typing_extensions import override
 
 from ....api.config import SiteConfig
 from ....api.v1alpha1.workflows.statistics import StatisticsOptions

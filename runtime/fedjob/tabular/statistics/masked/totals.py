@@ -58,7 +58,7 @@ class FeatureTotals:
             return [0, 0, 0]
         first, second, sketch = np.split(self.moments[list(groups)].sum(axis=0), [_DIGITS, 2 * _DIGITS])
         third, fourth = np.split(self.powers[list(groups)].sum(axis=0), 2)
-        sums = [Fraction(count), *map(_read_sum, (first, second, third, fourth), (1, 2, 3, 4))]
+        sums = [Fraction(count), *map(_read_sum, (first, second, third, fourth), (1, 2, 3, 4), strict=True)]
         mean = sums[1] / count
         squares = _shift(sums[:3], -mean)
         most_equal = sketch.reshape(_HASHES, _BUCKETS).max(axis=1).min()

@@ -135,7 +135,7 @@ class _Metered(Evaluator):
             if isinstance(value, CELEvalError):
                 raise value
             return _SCALARS[type(value)](value) if type(value) in _SCALARS else value
-        except (ExpressionError, BudgetError):
+        except ExpressionError, BudgetError:
             raise
         except Exception as e:  # noqa: BLE001 - whatever the library raises, the check fails
             raise ExpressionError(str(e.args[0] if e.args else type(e).__name__)[:_MAX_SHOWN]) from None
