@@ -48,7 +48,7 @@ class Remote(torch.nn.Module):
         """Return the output of the top's module, which is in training mode and under autocast if this one is."""
         # Stands for the top's weights: they need a backward pass even if the bottom is frozen.
         weights = torch.empty(0, requires_grad=torch.is_grad_enabled(), device="cpu")
-        return _Across.apply(self, weights, *inputs)  # type: ignore[no-untyped-call]
+        return _Across.apply(self, weights, *inputs)
 
 
 class _Across(torch.autograd.Function):

@@ -54,6 +54,29 @@ def test_an_init_in_what_the_script_starts_is_refused_and_the_session_goes_on(ne
     assert run.site("a")["restarts"] == 0
 
 
+WITHOUT_MAIN_GUARD = """
+import multiprocessing
+import numpy as np
+import fedjob
+
+print("CHOSEN", multiprocessing.get_start_method(allow_none=True))
+fedjob.init({"w": np.zeros(4, np.float32)})
+while fedjob.is_running():
+    model = fedjob.receive()
+    worker = multiprocessing.Process(target=lambda: print("WORKER RAN", flush=True))
+    worker.start()
+    worker.join()
+    fedjob.send(fedjob.FLModel(params=dict(w=model.params["w"] + 1)))
+"""
+
+
+@pytest.mark.parametrize(("options", "site"), [((), "a"), (("--sites", "2"), "site-1")], ids=["started", "forked"])
+def test_a_script_without_a_main_guard_can_start_workers(new_job, options, site):
+    log = new_job(WITHOUT_MAIN_GUARD, "a", workflow={"rounds": 1}).run(*options).log(site)
+    assert "WORKER RAN" in log
+    assert "CHOSEN None" in log  # the script can still call set_start_method
+
+
 # The site's first process is superseded by one that the runner did not start. Only the runner can start another.
 DISPLACED = """
 import os, subprocess, sys, time

@@ -54,7 +54,7 @@ async def body(request: web.Request, most: int) -> bytes:
     return bytes(text)
 
 
-def parse(kind: type[link.M], text: bytes) -> link.M:
+def parse[M: link.Message](kind: type[M], text: bytes) -> M:
     """Return the message in the body of a request. Raises ValueError."""
     return link.parse(kind, text, limits.REQUEST_VALUES.value)
 

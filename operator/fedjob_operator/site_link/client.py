@@ -20,7 +20,6 @@ from fedjob.trust.security.certificates import Credentials
 
 from .. import names
 from ..resources import link
-from ..resources.link import M
 
 _SECONDS = limits.REPLY_SECONDS.value
 
@@ -57,7 +56,7 @@ class HubClient:
         if self._session is not None:
             await self._session.close()
 
-    async def introduce(self, path: str, message: link.Message, bundle: str, reply: type[M]) -> M:
+    async def introduce[M: link.Message](self, path: str, message: link.Message, bundle: str, reply: type[M]) -> M:
         """Send a request without a client certificate. bundle: the hub's CAs, in PEM. Raises HubError."""
         if bundle not in self._open:  # a new context for each request would cost a new connection
             context = ssl.create_default_context(cadata=bundle)
@@ -65,7 +64,7 @@ class HubClient:
             self._open = {bundle: context}
         return await self._post(path, message, self._open[bundle], names.enrolment_host(self.trust_domain), reply)
 
-    async def call(
+    async def call[M: link.Message](
         self, path: str, message: link.Message, credentials: Credentials, reply: type[M], wait: float = 0
     ) -> M:
         """Send a request with the site's certificate. wait: seconds that it asks the hub to wait. Raises HubError."""
@@ -74,7 +73,7 @@ class HubClient:
             self._contexts = {kept: tls.client_context(credentials)}
         return await self._post(path, message, self._contexts[kept], self.trust_domain, reply, wait)
 
-    async def _post(
+    async def _post[M: link.Message](
         self, path: str, message: link.Message, context: ssl.SSLContext, name: str, reply: type[M], wait: float = 0
     ) -> M:
         if self._session is None:

@@ -27,7 +27,7 @@ from ..model import AnalyticsDataType, FLModel, MetaKey, ParamsType, Weights
 from ..model.receipt import Receipt
 from .client import Client, checked, error_text
 from .inputs import recording
-from .process import first_error, signals
+from .process import first_error, signals, workers
 from .weights.initial_offer import check_offer
 
 if TYPE_CHECKING:
@@ -68,6 +68,7 @@ _client: Client | None = None  # that `init` has made
 _simulated: ContextVar[Client | None] = ContextVar("simulated", default=None)  # of a script in `fedjob.testing`
 first_error.record_exceptions()  # a rank may fail before `init`, as it loads its model
 recording.start_at_site()
+workers.fork_by_default()
 
 
 def init(model: Weights | None = None, *, rank: int | str | None = None, config_file: str | None = None) -> Client:

@@ -40,7 +40,7 @@ def encode_prompt(weights: Mapping[str, Matrix]) -> Matrix:
 
 
 def _apply_linear(rows: Matrix, weights: Mapping[str, Matrix], layer: str) -> Matrix:
-    output = rows @ weights[f"{layer}.weight"].T
+    output: Matrix = rows @ weights[f"{layer}.weight"].T
     output += weights[f"{layer}.bias"]
     return output
 

@@ -54,7 +54,7 @@ def read(text: str) -> SidecarConfig:
     """Parse the operator's JSON, without the fields that only a later version knows."""
     given = json.loads(text)
     trackers = tuple(Destination(**_known(Destination, each)) for each in given["trackers"])
-    return SidecarConfig(**_known(SidecarConfig, given) | {"trackers": trackers})
+    return SidecarConfig(**_known(SidecarConfig, given | {"trackers": trackers}))
 
 
 def _known(kind: type, given: Mapping[str, Any]) -> dict[str, Any]:

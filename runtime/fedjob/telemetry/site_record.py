@@ -59,7 +59,7 @@ class SiteRecord:
 
     def at_least(self, other: SiteRecord | None) -> SiteRecord:
         """Return this record with the higher of each count."""
-        higher = {name: max(getattr(self, name), getattr(other, name, 0)) for name in _COUNTS.values()}
+        higher: dict[str, Any] = {name: max(getattr(self, name), getattr(other, name, 0)) for name in _COUNTS.values()}
         return replace(self, **higher)
 
     def counts(self) -> dict[str, int]:

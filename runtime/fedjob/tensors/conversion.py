@@ -24,7 +24,8 @@ def widened(block: Block) -> Block:
     """Convert float16 and float8 to float32, which is exact; return any other block unchanged."""
     if block.itemsize > 2 or not _has_table(block.dtype):
         return block
-    return np.take(_table(block.dtype), block.view(f"u{block.dtype.itemsize}"))
+    widened: Block = np.take(_table(block.dtype), block.view(f"u{block.dtype.itemsize}"))
+    return widened
 
 
 @cache  # numpy takes microseconds to name a dtype

@@ -69,4 +69,5 @@ def server(peers: ServerPeers, s: State, w: FedBuff) -> Iterator[State]:
 def _excess(rate: float, trained: Block, received: Block, model: Block) -> Block:
     """Return trained - (model + rate (trained - received)): exactly 0 for a fresh update and a rate of 1, as in FedAvg."""
     with np.errstate(invalid="ignore"):  # constants such as a mask of -inf have no difference
-        return np.where(np.isfinite(model), (received - model) + (1 - rate) * (trained - received), 0)
+        excess: Block = np.where(np.isfinite(model), (received - model) + (1 - rate) * (trained - received), 0)
+        return excess

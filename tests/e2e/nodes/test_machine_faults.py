@@ -12,7 +12,7 @@ from harness.machine.lone_site import LoneSite
 from harness.machine.site import SERVICE, SUPERVISOR
 from harness.patience import wait_until
 
-CURRENT = "Podman on Debian 14"
+CURRENT = "Podman on Debian 13"
 nightly = pytest.mark.nightly
 
 

@@ -1,6 +1,6 @@
 """Hospitals without Kubernetes: one with rootless Podman and one with Slurm, each an unprivileged account.
 
-Both run Debian 14 if it is built. test_machine_engines.py uses the engines of this machine.
+Both run Debian 13 if it is built. test_machine_engines.py uses the engines of this machine.
 """
 
 import contextlib

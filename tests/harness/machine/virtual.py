@@ -1,4 +1,4 @@
-"""Debian 14 in QEMU, with systemd and cgroups v2. Its only connection is SSH from this machine's loopback."""
+"""Debian 13 in QEMU, with systemd and cgroups v2. Its only connection is SSH from this machine's loopback."""
 
 from __future__ import annotations
 

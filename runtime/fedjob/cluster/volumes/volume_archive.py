@@ -148,7 +148,7 @@ def unpack(root: Path, size_bytes: int) -> None:
 
 
 def _extract(archive: tarfile.TarFile, entry: tarfile.TarInfo, root: Path) -> None:
-    """Write a file or a hard link. Unlike `extractall`, this refuses every other kind of entry."""
+    """Write a file or a hard link. The filters of `extractall` need Python 3.11.4, which images of 0.5 may lack."""
     target = _resolve(root, entry.name)
     target.parent.mkdir(parents=True, exist_ok=True)
     target.unlink(missing_ok=True)

@@ -21,7 +21,7 @@ from ...telemetry.events import Emit, ValuesLogged
 from ...telemetry.records import LoggedValue
 from ...transport.wire import wire_pb2 as wire
 from ..simulation.faults import Faults
-from ..simulation.network import Network, T
+from ..simulation.network import Network
 from ..simulation.site import Site
 from .output import Output
 from .site_process import SiteProcess
@@ -70,7 +70,7 @@ class ScriptNetwork(Network):
         super().pause(ready, until)
 
     @override
-    def _choose(self, ready: Sequence[T]) -> T:
+    def _choose[T](self, ready: Sequence[T]) -> T:
         return ready[0]
 
     @override

@@ -20,6 +20,7 @@ from typing import NoReturn
 
 from ...base.heap import find_instances
 from ...client.inputs import recording
+from ...client.process import workers
 from ..python_command import Script
 
 _FILE = io.IOBase.__base__ or io.IOBase  # the real base class of all files; the abstract one is only registered
@@ -34,6 +35,7 @@ def run(script: Script) -> NoReturn:
         sys.modules["__mp_main__"] = main
     sys.path.insert(0, str(script.folder(Path.cwd())))
     recording.start_at_site()  # the fork server has imported fedjob outside a job
+    workers.fork_by_default()
     code = _exit_code(script, main)
     try:
         threading._shutdown()  # type: ignore[attr-defined]

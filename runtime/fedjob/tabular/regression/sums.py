@@ -179,7 +179,7 @@ class Survey:
         """Return what `flatten` has written."""
         lengths = [7, columns, 2 * sites, count_triangle(1 + columns)]
         counts, event_scores, sizes, products, cells = np.split(numbers, np.cumsum(lengths))
-        tables = [sizes.reshape(sites, 2), unpack_triangle(products), Cells.unflatten(cells, terms)]
+        tables: list[Any] = [sizes.reshape(sites, 2), unpack_triangle(products), Cells.unflatten(cells, terms)]
         return cls(*[*counts.tolist(), event_scores, *tables])
 
 

@@ -47,7 +47,7 @@ def reject_labeled_totals(table: Table, categories: Collection[int]) -> None:
                 is_summary = all(_summarizes_a_group(table, row, is_label, says_mean) for row in rows.tolist())
             if is_summary:
                 remedy = _REMEDY.format(line=table.lines[rows[0]])
-                raise ValueError(f"{table.locate(rows[0])} is labeled as a row of totals or means; {remedy}")
+                raise ValueError(f"{table.locate(int(rows[0]))} is labeled as a row of totals or means; {remedy}")
 
 
 def reject_unlabeled_total(table: Table, converted: Sequence[Floats]) -> None:

@@ -117,7 +117,8 @@ def _z_scores(rows: Block) -> Block:
     of_class, of_range = (lower + higher) / total, higher.sum(axis=0) / total
     expected = total * of_class * of_range
     variance = expected * (1 - of_class) * (1 - of_range)
-    return np.where(variance >= 1, (higher - expected) / np.sqrt(np.maximum(variance, 1)), 0)
+    deviations: Block = np.where(variance >= 1, (higher - expected) / np.sqrt(np.maximum(variance, 1)), 0)
+    return deviations
 
 
 def in_targets(labels: Mapping[str, Profile]) -> list[Difference]:

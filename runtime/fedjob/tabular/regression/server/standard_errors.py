@@ -17,7 +17,8 @@ def estimate_covariance(method: Method, maximum: Maximum, residuals: Block | Non
     """Return the covariance matrix. residuals: the products of the score residuals, which robust errors need."""
     if method == "Robust":
         assert residuals is not None
-        return maximum.inverse @ residuals @ maximum.inverse
+        sandwich: Block = maximum.inverse @ residuals @ maximum.inverse
+        return sandwich
     return maximum.dispersion * maximum.inverse
 
 

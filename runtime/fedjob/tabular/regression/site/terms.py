@@ -59,7 +59,7 @@ def compute_terms(table: Any, make_terms: MakeTerms | None, options: RegressionO
     _check_names(list(terms.columns), options)
     if terms.drops_intercept and options.has_intercept:
         raise ValueError("the model always has an intercept; remove '0 +' or '- 1' from the formula")
-    complete = np.flatnonzero(~np.isnan(list(terms.columns.values())).any(axis=0))
+    complete = np.flatnonzero(~np.isnan(np.array([*terms.columns.values()])).any(axis=0))
     for part in filter(len, (complete[::2], complete[1::2], complete[:1], complete[-1:])):
         again = _call(make_terms, table.iloc[part], f"it must also work on a single row, so {_FIX_STATE}")
         if not _agree(terms, again, part):

@@ -77,7 +77,8 @@ def _price_cells(table: Block, hidden: Block) -> Block:
     costs[:, 0] += _MISSING
     costs -= np.indices(table.shape).sum(axis=0)  # the last in the job's order goes first
     costs[0] *= _TOTAL
-    return np.where(hidden, _HIDDEN, costs)
+    with_hidden: Block = np.where(hidden, _HIDDEN, costs)
+    return with_hidden
 
 
 def _find_path(edges: Block, start: int, end: int) -> Block:

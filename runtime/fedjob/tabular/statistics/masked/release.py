@@ -76,7 +76,9 @@ def list_columns(totals: Totals, options: StatisticsOptions) -> list[dict[str, A
     sizes = suppression.suppress_counts(counts, min_count)
     is_shown = np.array([size is not None and bool(options.groups) for size in sizes])
 
-    columns = [{"rows": size, "sizes": [], "entries": [], "missing": []} for size in (sum(counts), *sizes)]
+    columns: list[dict[str, Any]] = [
+        {"rows": size, "sizes": [], "entries": [], "missing": []} for size in (sum(counts), *sizes)
+    ]
     for feature, own in zip(options.features, totals.features, strict=True):
         cells = _suppress_cells(own.cells, is_shown, min_count)
         entries = _list_categories(own, cells) if feature.categories else _list_moments(own, cells, is_shown, min_count)
