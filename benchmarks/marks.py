@@ -53,18 +53,14 @@ class Marks:
     def until(self, done: Callable[[Marks], bool], process: subprocess.Popen[bytes], log: Path, seconds: float) -> None:
         """Read events until `done`. Raises MeasureError if `process` exits first, or after `seconds`."""
         end = time.monotonic() + seconds
-        pidfd = os.pidfd_open(process.pid)
-        try:
-            while not done(self):
-                ready, _, _ = select.select([self.fd, pidfd], [], [], max(0.0, end - time.monotonic()))
-                if self.fd in ready:
-                    self._take(os.read(self.fd, 1 << 16))
-                elif pidfd in ready:
-                    raise MeasureError(f"the job exited after {len(self.seen)} events:\n{tail(log)}")
-                elif not ready:
-                    raise MeasureError(f"timeout after {seconds:.0f} s and {len(self.seen)} events:\n{tail(log)}")
-        finally:
-            os.close(pidfd)
+        while not done(self):
+            has_exited = process.poll() is not None  # first, so that its last events are read
+            if select.select([self.fd], [], [], 0 if has_exited else 0.2)[0]:
+                self._take(os.read(self.fd, 1 << 16))
+            elif has_exited:
+                raise MeasureError(f"the job exited after {len(self.seen)} events:\n{tail(log)}")
+            elif time.monotonic() > end:
+                raise MeasureError(f"timeout after {seconds:.0f} s and {len(self.seen)} events:\n{tail(log)}")
 
     def let_go(self, scripts: int = 1) -> None:
         """Let waiting scripts continue."""

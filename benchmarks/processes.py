@@ -19,6 +19,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+import psutil
+
 PR_SET_CHILD_SUBREAPER = 36
 GRACE_SECONDS = 5.0
 
@@ -150,24 +152,13 @@ def end(who: Callable[[], set[int]]) -> None:
 
 def _signal(pids: set[int], number: int, grace: float) -> None:
     """Send a signal and wait for the processes to exit, reaping inherited ones."""
-    until = time.monotonic() + grace
-    with contextlib.ExitStack() as stack:
-        poll = select.poll()
-        left = {}
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                fd = os.pidfd_open(pid)
-                stack.callback(os.close, fd)
-                signal.pidfd_send_signal(fd, number)
-                poll.register(fd, select.POLLIN)
-                left[fd] = pid
-        while left and (remaining := until - time.monotonic()) > 0:
-            for fd, _ in poll.poll(remaining * 1000):
-                poll.unregister(fd)
-                del left[fd]
+    signalled = []
     for pid in pids:
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(pid, os.WNOHANG)
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process = psutil.Process(pid)
+            process.send_signal(number)
+            signalled.append(process)
+    psutil.wait_procs(signalled, grace)
 
 
 def _await(done: Callable[[], bool], what: str, process: subprocess.Popen[bytes], log: Path, seconds: float) -> None:

@@ -125,7 +125,7 @@ class TeamLogin:
             "exp": int(time.time()) + _LOGIN_SECONDS,
             "jti": secrets.token_urlsafe(16),
         }
-        state = jwt.encode(claims, self._key, "HS256")
+        state = jwt.encode(claims, jwt.Key.from_secret(self._key, "HS256"), "HS256")
         try:
             url = await self.provider.write_login_url(state, self._derive("nonce", state), self._derive("pkce", state))
         except ProviderError as e:
@@ -194,7 +194,7 @@ class TeamLogin:
     def _check_state(self, state: str, browser: str) -> str:
         """Return the path for which a login began, if it began recently in this browser."""
         try:
-            claims = jwt.decode(state.encode(errors="replace"), self._key, ["HS256"])
+            claims = jwt.decode(state.encode(errors="replace"), jwt.Key.from_secret(self._key, "HS256"), ["HS256"])
         except jwt.PyJWTError:
             claims = {}
         if not is_same(claims.get("browser"), self._derive("browser", browser)):

@@ -16,6 +16,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -78,8 +79,12 @@ def _supervise(line: socket.socket) -> None:
         os.chdir(folder)
         importlib.import_module("fedjob.cli.main").main()
         sys.exit()
-    if line in select.select([line, os.pidfd_open(child)], [], [])[0]:
+
+    def kill_when_caller_ends() -> None:
+        select.select([line], [], [])
         os.kill(child, signal.SIGKILL)
+
+    threading.Thread(target=kill_when_caller_ends, daemon=True).start()
     with contextlib.suppress(OSError):
         line.sendall(b"%d" % os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
     os._exit(0)

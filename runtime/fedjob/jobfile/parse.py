@@ -56,6 +56,8 @@ def read_yaml(text: str, source: str, path: FieldPath = ()) -> tuple[object, Spo
         return reader.document(path), reader.spots
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
+        if mark and "maximum nesting depth" in (error.problem or ""):  # libyaml reads ahead, and has its own limit
+            raise JobFileError(source, [_too_deep(mark.line + 1)]) from None
         what = ", ".join(part for part in (error.context, error.problem) if part)
         if mark and _character(text, mark) == "\t":
             what = "found a tab; use spaces for indentation and before a value"

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, fields, is_dataclass, replace
 from functools import cache, lru_cache
 from pathlib import Path
 from types import UnionType
-from typing import Any, Literal, get_args, get_origin
+from typing import Any, Literal, TypeVar, get_args, get_origin
 
 from ..base.failure import Failure
 from ..base.files import atomic_write
@@ -718,6 +718,9 @@ class Status:
         return self.state in ("Complete", "Failed", "Interrupted")
 
 
+Record = TypeVar("Record")  # a public name, so not a type parameter
+
+
 def to_json(record: object) -> dict[str, Any]:
     """Convert a record to a dict for `json.dumps`, with the names and number formats of the files."""
     found = {name: _encode(getattr(record, attribute)) for attribute, name, _ in _layout(type(record))}
@@ -734,7 +737,7 @@ def to_json(record: object) -> dict[str, Any]:
     return found
 
 
-def from_json[Record](kind: type[Record], data: object) -> Record:
+def from_json(kind: type[Record], data: object) -> Record:  # noqa: UP047
     """Create a `kind` from parsed JSON.
 
     Ignores unknown keys and uses defaults for missing ones, so that files of newer and older versions stay readable.
@@ -826,7 +829,7 @@ def _dumps(record: object) -> str:
     return text.encode(errors="backslashreplace").decode()  # lone surrogates, from paths that are not UTF-8
 
 
-def _parse[Record](kind: type[Record], text: str | bytes, where: str) -> Record:
+def _parse(kind: type[Record], text: str | bytes, where: str) -> Record:  # noqa: UP047
     try:
         data = json.loads(text)
         if isinstance(data, dict) and data.get("version", VERSION) != VERSION:
@@ -836,7 +839,7 @@ def _parse[Record](kind: type[Record], text: str | bytes, where: str) -> Record:
         raise ValueError(f"{where}: {exc}") from exc
 
 
-def _read_lines[Record](path: Path, kind: type[Record]) -> Iterator[Record]:
+def _read_lines(path: Path, kind: type[Record]) -> Iterator[Record]:  # noqa: UP047
     try:
         content = path.read_bytes()
     except FileNotFoundError:

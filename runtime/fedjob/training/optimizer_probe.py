@@ -6,7 +6,6 @@ next to zero: an ordinary optimizer then leaves the weights where they are put.
 
 from __future__ import annotations
 
-import inspect
 import logging
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -15,6 +14,7 @@ from dataclasses import dataclass
 
 import torch
 
+from ..base.signatures import signature_of
 from . import random_state
 from .held_tensors import Mirror, find_mirrors, local, tensors_of
 from .optimizer_copy import make_twin, parameters_of
@@ -88,7 +88,7 @@ class _Twin:
                 group["weight_decay"] = 0.0
         if callable(getattr(self._optimizer, "train", None)):  # schedule-free optimizers step only in this mode
             self._optimizer.train()
-        self._takes_closure = bool(inspect.signature(self._optimizer.step).parameters)
+        self._takes_closure = bool(signature_of(self._optimizer.step).parameters)
 
     def held(self) -> dict[tuple[object, ...], torch.Tensor]:
         """Return the tensors of the optimizer."""

@@ -14,7 +14,6 @@ If not, training continues as if the schedule had had the new settings from its 
 from __future__ import annotations
 
 import copy
-import inspect
 import warnings
 from collections.abc import Mapping, Sequence
 from itertools import chain
@@ -23,6 +22,7 @@ from weakref import WeakKeyDictionary
 
 import torch
 
+from ..base.signatures import signature_of
 from .optimizer_copy import InitialState, unwrapped
 from .plain_state import is_plain, merged, same
 from .weight_copies import WeightCopies
@@ -335,7 +335,7 @@ def _factors(scheduler: Any) -> list[float]:
 
 def _replays(scheduler: Any) -> bool:
     """Return whether a scheduler's rates follow from the number of its steps, and not from metrics."""
-    arguments = inspect.signature(scheduler.step).parameters
+    arguments = signature_of(scheduler.step).parameters
     return _is_scheduler(scheduler) and arguments.keys() <= {"epoch", "args", "kwargs"}
 
 

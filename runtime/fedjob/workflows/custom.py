@@ -24,6 +24,7 @@ from pydantic import BaseModel, ValidationError
 from ..api.endings import NEW_RUN
 from ..api.limits import SENTENCE
 from ..api.v1alpha1.workflows.custom import FileWorkflow
+from ..base.signatures import signature_of
 from ..base.text.sanitize import one_line
 from ..errors import JobFailed
 from ..tensors.dtypes import FLOATS
@@ -318,7 +319,7 @@ def _misfits(parts: Mapping[str, Any]) -> Iterator[str]:
         yield f"expected exactly one of the functions {written['aggregate']} and {written['server']}"
     for name in sorted(_SIGNATURES.keys() & parts.keys()):
         try:
-            inspect.signature(parts[name]).bind(*_SIGNATURES[name])
+            signature_of(parts[name]).bind(*_SIGNATURES[name])
         except TypeError:
             yield f"expected {name} to be a function {written[name]}"
     if "server" in parts and not inspect.isgeneratorfunction(parts["server"]):

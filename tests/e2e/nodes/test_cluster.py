@@ -26,9 +26,15 @@ ROOT = Path(__file__).parents[3]
 def test_a_pod_of_the_runtime_image_runs_where_pod_security_is_restricted(
     pod: Callable[..., Any], output: Callable[[str], str], images: Images
 ) -> None:
-    code = "import fedjob, os, torch; print(os.getuid(), torch.ones(2).sum().item(), fedjob.__file__)"
+    code = "import fedjob, os, numpy; print(os.getuid(), numpy.ones(2).sum(), fedjob.__file__)"
     pod("hello", images.runtime, "python", "-c", code)
     assert output("hello").startswith("65532 2.0 /opt/venv/")
+
+
+@pytest.mark.nightly
+def test_the_runtime_image_computes_with_pytorch(pod, output, images):
+    pod("hello", images.runtime, "python", "-c", "import torch; print(torch.ones(2).sum().item())")
+    assert output("hello") == "2.0\n"
 
 
 def test_the_runtime_image_reads_tables_by_a_schema(pod, output, images):
@@ -58,7 +64,7 @@ def test_the_operators_image_has_no_torch_and_no_pip(
     [
         ("operator", "kopf"),
         ("server", "grpc"),
-        ("runtime", "torch"),
+        pytest.param("runtime", "torch", marks=pytest.mark.nightly),
         pytest.param("examples", "sklearn", marks=pytest.mark.nightly),
     ],
 )

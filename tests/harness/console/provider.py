@@ -71,7 +71,12 @@ class Provider(ThreadingHTTPServer):
         claims = {name: value for name, value in claims.items() if value is not None}
         if self.signer is None:
             return jwt.encode(claims, None, "none")
-        return jwt.encode(claims, self.signer.private, self.signer.algorithm, {"kid": self.key.jwk["kid"]})
+        return jwt.encode(
+            claims,
+            jwt.Key.load(self.signer.private, self.signer.algorithm),
+            self.signer.algorithm,
+            {"kid": self.key.jwk["kid"]},
+        )
 
 
 class _Handler(BaseHTTPRequestHandler):

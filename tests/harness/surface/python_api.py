@@ -14,6 +14,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from fedjob.api import Workflow
+from fedjob.base.signatures import signature_of
 from fedjob.client import Client
 
 from .snapshot import Entry
@@ -85,7 +86,7 @@ def _class(path: str, kind: type) -> Iterator[Entry]:
 
 
 def _signature(path: str, function: Any) -> Iterator[Entry]:
-    parameters = inspect.signature(function).parameters.values()
+    parameters = signature_of(function).parameters.values()
     named = [p for p in parameters if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
     if inspect.isclass(function):  # only fedjob passes these
         named = [p for p in named if not p.name.startswith("_")]

@@ -108,8 +108,10 @@ WRONG = {
     "is missing": None,
     "is not a signed JSON Web Token": "a.b.c",
     "has another algorithm than RS256": jwt.encode(CLAIMS, None, "none"),
-    "has another algorithm": jwt.encode(CLAIMS, KEY.jwk["x"], "HS256"),
-    "is not signed by a key": jwt.encode(CLAIMS, OTHER.private, "ES256", {"kid": KEY.jwk["kid"], "jwk": OTHER.jwk}),
+    "has another algorithm": jwt.encode(CLAIMS, jwt.Key.load(KEY.jwk["x"], "HS256"), "HS256"),
+    "is not signed by a key": jwt.encode(
+        CLAIMS, jwt.Key.load(OTHER.private, "ES256"), "ES256", {"kid": KEY.jwk["kid"], "jwk": OTHER.jwk}
+    ),
     "is not signed by": f"{HEADER}.{token(sub='chief').split('.')[1]}.{SIGNATURE}",
     "is from an issuer that is not allowed": token(OTHER, iss="guests"),
     "is for another audience than fedjob": token(aud=["kubernetes", "account"]),
@@ -130,14 +132,16 @@ def test_a_wrong_token_starts_nothing(why: str) -> None:
 
 @pytest.mark.filterwarnings("ignore:The RSA key")
 def test_unfit_keys_verify_nothing() -> None:
-    signed = {**SPEC, "token": jwt.encode(CLAIMS, RSA, "RS256")}
+    signed = {**SPEC, "token": jwt.encode(CLAIMS, jwt.Key.load(RSA, "RS256"), "RS256")}
     for unfit in ({"use": "enc"}, {"alg": "RS512"}):
         assert "is not signed by a key" in refusal(plan(signed, keys=[{**RSA_JWK, **unfit}]))
     assert "must have only public keys" in refusal(plan(signed, keys=[RSAAlgorithm.to_jwk(RSA, as_dict=True)]))
     assert "issuers[].jwks of the SitePolicy is not" in refusal(plan(signed, jwks="https://id.example/keys"))
     short = rsa.generate_private_key(65537, 1024)
     keys = [RSAAlgorithm.to_jwk(short.public_key(), as_dict=True)]
-    assert "is not signed by a key" in refusal(plan({**SPEC, "token": jwt.encode(CLAIMS, short, "RS256")}, keys=keys))
+    assert "is not signed by a key" in refusal(
+        plan({**SPEC, "token": jwt.encode(CLAIMS, jwt.Key.load(short, "RS256"), "RS256")}, keys=keys)
+    )
 
 
 @pytest.mark.parametrize(
@@ -153,7 +157,7 @@ def test_tokens_and_keys_are_read_as_providers_make_them(algorithm: str, header:
         {**RSA_JWK, "kid": "enc", "use": "enc", "alg": "RSA-OAEP"}, {"kty": "AKP", "pub": "AAAA"}, OTHER.jwk,
         {**RSA_JWK, "kid": "new", "use": "sig", "x5c": ["AAAA"], "x5t": "AAAA", "issuer": "https://id.example"},
     ]  # fmt: skip
-    signed = jwt.encode({**CLAIMS, **claims}, RSA, algorithm, header)
+    signed = jwt.encode({**CLAIMS, **claims}, jwt.Key.load(RSA, algorithm), algorithm, header)
     assert signer(plan({**SPEC, "token": signed}, keys=keys))["name"] == "author"
 
 

@@ -107,7 +107,7 @@ class ExchangeLimits(Part):
         "the messages of exceptions, warnings and skipped tasks, which can quote records. Default: Location; Full if "
         "the script's log is sent.",
     )
-    script_log: Literal["Withhold", "Send"] | None = Field(
+    script_log: Literal["Send", "Withhold"] | None = Field(
         default=None,
         description="Whether the output of scripts goes to the job's server, where `fedjob logs` reads it. It can "
         "contain anything, so it stays despite Send with lastWords: ExitCode or Location, metrics: Withhold, "

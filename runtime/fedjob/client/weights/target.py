@@ -14,12 +14,12 @@ A parameter that DeepSpeed has partitioned is received whole, and each rank take
 from __future__ import annotations
 
 import contextlib
-import inspect
 from collections.abc import Collection, Container, Mapping
 from typing import Any
 
 import numpy as np
 
+from ...base.signatures import signature_of
 from ...tensors.dtypes import FLOATS, ITEM_BYTES
 from ...tensors.extents import Extent, extent_of, is_plain_tensor, overlapping
 from ...tensors.safetensors import Layout, TensorSpec
@@ -196,7 +196,7 @@ class Target:
         in_place = {name for name, value in received.items() if value is self._slot(name).value}
         before = {name: leaves.checksum(received[name]) for name in in_place}  # loading may overwrite them
         if load := getattr(self._model, "load_state_dict", None):
-            options = {"strict": False} if "strict" in inspect.signature(load).parameters else {}
+            options = {"strict": False} if "strict" in signature_of(load).parameters else {}
             load(self.state, **options)
         now = dict(leaves.slots(self._read()))
         for name in in_place:

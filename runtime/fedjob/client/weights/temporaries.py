@@ -33,7 +33,7 @@ def find_copies(into: Any) -> list[str]:
         return []
     # A local variable lends its reference to a call, which the count does not show.
     caller = sys._getframe(2)
-    if any(value is into for value in caller.f_locals.values()):
+    if id(into) in map(id, caller.f_locals.values()):
         return []
     copies = list(_unreachable(into))
     if copies and _reads_params(caller.f_code):

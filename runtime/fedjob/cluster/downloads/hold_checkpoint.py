@@ -24,7 +24,7 @@ def hold(manifest: Path) -> dict[str, str]:
             link.hardlink_to(manifest.with_name(model["file"]))
         except FileNotFoundError:  # replaced in between
             continue
-        except OSError, ValueError, KeyError, TypeError:  # read-only, so that no server runs; or without a model
+        except (OSError, ValueError, KeyError, TypeError):  # read-only, so that no server runs; or without a model
             break
         return {**model, "held": link.name}
     return {**model, "held": model["file"]} if model else {}

@@ -114,7 +114,7 @@ class WritableVolume(Volume):
         self._reader = ""
         for pod in await self._list(POD, [("labelSelector", of_job + WRITER)]):
             if "deletionTimestamp" not in pod["metadata"]:
-                self._reader = pod["metadata"]["name"]
+                self._reader = str(pod["metadata"]["name"])
                 if await self._reader_runs():
                     return self._reader
                 await self._remove_reader()

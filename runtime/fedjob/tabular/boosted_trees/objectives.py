@@ -31,7 +31,7 @@ def losses(objective: Objective, margins: Block, labels: Block) -> Block:
         found = np.log(sum(np.exp(shifted))) - shifted[labels.astype(np.intp), np.arange(len(labels))]
     else:
         found = (margins[0] - labels) ** 2
-    return found
+    return np.asarray(found)
 
 
 def derivatives(objective: Objective, predicted: Block, labels: Block, output: int) -> tuple[Block, Block]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 
@@ -179,8 +179,9 @@ class Survey:
         """Return what `flatten` has written."""
         lengths = [7, columns, 2 * sites, count_triangle(1 + columns)]
         counts, event_scores, sizes, products, cells = np.split(numbers, np.cumsum(lengths))
-        tables: list[Any] = [sizes.reshape(sites, 2), unpack_triangle(products), Cells.unflatten(cells, terms)]
-        return cls(*[*counts.tolist(), event_scores, *tables])
+        tables = [sizes.reshape(sites, 2), unpack_triangle(products), Cells.unflatten(cells, terms)]
+        fields: list[Any] = [*counts.tolist(), event_scores, *tables]
+        return cls(*fields)
 
 
 @dataclass(frozen=True)

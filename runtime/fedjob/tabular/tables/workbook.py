@@ -104,7 +104,10 @@ class _Sheets:
 
     def load(self, name: str) -> Grid:
         errors = self._package.inspect(name) if self._package else {}
-        sheet = self._workbook.get_sheet_by_name(name)
+        try:
+            sheet = self._workbook.get_sheet_by_name(name, load_merged_cells=True)
+        except calamine.MergedCellsNotSupported:  # OpenDocument
+            sheet = self._workbook.get_sheet_by_name(name, load_merged_cells=False)
         grid: Grid = sheet.to_python(skip_empty_area=False)
         width = len(grid[0]) if grid else 0
         for (row, column), error in errors.items():

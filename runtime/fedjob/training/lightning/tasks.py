@@ -7,13 +7,13 @@ load layers, and before the optimizers are made.
 from __future__ import annotations
 
 import atexit
-import inspect
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from ... import client as api
+from ...base.signatures import signature_of
 from ...model import FLModel
 from .. import random_state, weights
 from ..exchange import ModelExchange
@@ -187,7 +187,7 @@ class Tasks:
         trainer, own = self._trainer, self._own[method]
         if callbacks.tunes(trainer):
             return own(*args, **options), False
-        call = inspect.signature(own).bind(*args, **options)
+        call = signature_of(own).bind(*args, **options)
         model = call.arguments.get("model")
         model = trainer.lightning_module if model is None else model
         of_checkpoint = call.arguments.get("ckpt_path") is not None or trainer._checkpoint_connector._user_managed

@@ -49,7 +49,8 @@ class SigningKey:
 
     def token(self, claims: Mapping[str, Any]) -> str:
         """Return a token with these claims."""
-        return jwt.encode({"iss": self.issuer, **claims}, self.private, self.algorithm, {"kid": self.jwk["kid"]})
+        key = jwt.Key.load(self.private, self.algorithm)
+        return jwt.encode({"iss": self.issuer, **claims}, key, self.algorithm, {"kid": self.jwk["kid"]})
 
 
 def new_key() -> bytes:

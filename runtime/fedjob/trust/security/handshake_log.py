@@ -24,9 +24,9 @@ import sys
 import threading
 from typing import BinaryIO
 
-_REASON = re.compile(rb"ssl_transport_security.*OPENSSL_internal:(\w+): (.*)")
+_REASON = re.compile(rb"ssl_transport_security.*OPENSSL_internal:(\w+)(?:: )?(.*)")
 # The tracer writes a record of several lines at once, so a reason and the next address belong together.
-_TRACED_REASON = re.compile(rb"CallNextHandshakerLocked: error=.*OPENSSL_internal:(\w+): (.*): OK")
+_TRACED_REASON = re.compile(rb"CallNextHandshakerLocked: error=.*OPENSSL_internal:(\w+)(?:: )?(.*): OK")
 _PEER = re.compile(rb"endpoint_peer_address=(?:ipv[46]:)?([^,}]+)")
 _TRACE = re.compile(
     rb"[A-Z]\d{4} .* (handshaker\.cc|channel_trace\.h|trace\.cc|ssl_transport_security\.cc):\d+\] "
@@ -87,4 +87,4 @@ def _pump(lines: BinaryIO, terminal: int, log: logging.Logger) -> None:
 
 def explain(name: str, detail: str) -> str:
     """Translate BoringSSL's error for a failed handshake; unknown errors are returned as they are."""
-    return _SENTENCES.get(detail) or _SENTENCES.get(name) or f"{name}: {detail}"
+    return _SENTENCES.get(detail) or _SENTENCES.get(name) or f"{name}: {detail}".removesuffix(": ")

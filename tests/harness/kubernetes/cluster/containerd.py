@@ -26,13 +26,15 @@ IMPORT_SECONDS = 180.0
 _VERSION = "/runtime.v1.RuntimeService/Version"  # of the CRI
 _VERSION_SECONDS = 5.0
 _STORES = "image-stores"  # in the cluster's folder, as a node that is switched off loses the mounts below its own
-_STORE_BYTES = 4 << 30  # of a node with all our images
+_STORE_FACTOR = 4  # a node keeps the layers of an archive, and unpacks them
 _SPARE_BYTES = 8 << 30  # for everything else that tests run
 
 
 def keep_images_in_memory(of: Layout) -> None:
     """Mount a tmpfs for the nodes' images, if there is memory to spare. On a disk, they take minutes to unpack."""
-    if psutil.virtual_memory().available >= _SPARE_BYTES + _STORE_BYTES * len(of.nodes):
+    archives = Path(os.environ.get("FEDJOB_IMAGES", "build/images")).glob("*.oci.tar")
+    store_bytes = _STORE_FACTOR * sum(archive.stat().st_size for archive in archives)
+    if psutil.virtual_memory().available >= _SPARE_BYTES + store_bytes * len(of.nodes):
         (of.folder / _STORES).mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=700", "tmpfs", of.folder / _STORES], check=True)
 
