@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 from types import SimpleNamespace
 
 import pytest
@@ -37,7 +36,7 @@ def test_fewer_rounds_compare_with_the_same_rounds_and_have_a_remark(compare, be
 
 def test_only_a_peer_that_ran_out_of_memory_keeps_its_whole_rounds(benchmark, tmp_path):
     peers, error = benchmark("peers"), benchmark("processes").MeasureError
-    work, process = peers.Work(rounds=4, seconds=0.0), SimpleNamespace(pid=os.getpid())
+    work, process = peers.Work(rounds=4, seconds=0.0), SimpleNamespace(poll=lambda: None)
     with benchmark("marks").marks(tmp_path) as seen:
         seen.path.write_text("1 received a 1\n2 received b 1\n5 received b 2\n9 received a 2\n12 received a 3\n")
         assert peers.await_rounds(work, seen, SimpleNamespace(starved=True), process, tmp_path / "log") == [7.0]
