@@ -21,6 +21,7 @@ from aiohttp import web
 
 from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
+from fedjob.base.tls_checks import create_context
 from fedjob.errors import ConfigError
 from fedjob.trust.policy.tokens import InvalidToken
 from fedjob_operator.rate import Rate
@@ -68,7 +69,7 @@ def _read_secret(settings: TeamSettings) -> str | None:
 
 
 def _create_trust(settings: TeamSettings) -> ssl.SSLContext:
-    context = ssl.create_default_context()
+    context = create_context()
     try:
         if settings.ca_file is not None:
             context.load_verify_locations(settings.ca_file)

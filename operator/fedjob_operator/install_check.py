@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from fedjob.base.text.sanitize import one_line
+from fedjob.base.tls_checks import create_context
 
 from . import names
 from .crds import served
@@ -219,9 +220,8 @@ def main() -> int:
     parser.add_argument("--ca", type=Path, default=_ACCOUNT / "ca.crt", help="file with the API server's CA")
     parser.add_argument("--patience", type=float, default=30.0, help="seconds to retry for; default: 30")
     given = parser.parse_args()
-    api = Api(
-        given.server, given.token.read_text(encoding="utf-8").strip(), ssl.create_default_context(cafile=str(given.ca))
-    )
+    token = given.token.read_text(encoding="utf-8").strip()
+    api = Api(given.server, token, create_context(cafile=given.ca))
     checks = _of_site(api, given.namespace) if given.site else _of_hub(api, given.namespace, given.operator)
     results = list(run(checks, given.patience))
     for passed, line in results:

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from fedjob.base.text.sanitize import one_line
+from fedjob.base.tls_checks import create_context
 
 from ..settings import Kms
 from .pki import KmsKey
@@ -127,7 +128,7 @@ class Transit:
 
     async def _send(self, method: str, path: str, body: object, token: str) -> Any:
         if self._tls is None:
-            self._tls = await asyncio.to_thread(ssl.create_default_context, cafile=self.settings.ca_file)
+            self._tls = await asyncio.to_thread(create_context, cafile=self.settings.ca_file)
         url, headers = f"{self.settings.address}/v1/{path}", {"X-Vault-Token": token} if token else {}
         async with (
             aiohttp.ClientSession(headers=headers) as session,

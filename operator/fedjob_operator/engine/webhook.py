@@ -17,6 +17,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from fedjob.api.limits import WEBHOOK_SECONDS
 from fedjob.api.v1alpha1.policy import Webhook
+from fedjob.base import tls_checks
 
 from .. import names
 from ..kube.cluster import Cluster
@@ -98,7 +99,7 @@ def _decode(content: bytes) -> str:
 
 
 def _create_context(authorities: str) -> ssl.SSLContext:
-    context = ssl.create_default_context()
+    context = tls_checks.create_context()
     try:
         if authorities:  # a bundle's comments need not be ASCII
             context.load_verify_locations(cadata=authorities.encode("ascii", errors="ignore").decode())

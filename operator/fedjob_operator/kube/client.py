@@ -16,6 +16,7 @@ from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
 from fedjob.api import server_side_apply
+from fedjob.base.tls_checks import set_checks
 
 from ..names import EVENT, FIELD_MANAGER, KINDS, Kind
 from ..resources.observed import Raw
@@ -59,6 +60,7 @@ class ApiServer:
         # Looking up .netrc and proxy variables would cost two thread switches per request.
         configuration.client_session_kwargs = {"trust_env": False}
         self._client = ApiClient(configuration)
+        set_checks(self._client.rest_client.ssl_context)
 
     async def close(self) -> None:
         """Close all connections."""

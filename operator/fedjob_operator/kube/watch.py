@@ -22,6 +22,8 @@ import aiohttp
 import kopf
 import uvloop
 
+from fedjob.base.tls_checks import set_checks
+
 from .. import names
 from ..names import Kind
 from .cache import watched
@@ -62,8 +64,10 @@ def _register(found: kopf.OperatorRegistry, kind: Kind, tell: Tell) -> None:
 
 def _session(info: kopf.ConnectionInfo, observer: Observer) -> kopf.AiohttpSession:
     """Return kopf's session, whose watches are rate-limited and observed."""
+    context = info.as_ssl_context()
+    set_checks(context)
     session = aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(limit=0, ssl=info.as_ssl_context()),
+        connector=aiohttp.TCPConnector(limit=0, ssl=context),
         headers=info.as_http_headers(),
         proxy=info.proxy_url,
         trust_env=info.trust_env,

@@ -15,6 +15,7 @@ from cryptography import x509
 
 from fedjob.api import limits
 from fedjob.base.text.sanitize import one_line
+from fedjob.base.tls_checks import create_context
 from fedjob.trust.security import tls
 from fedjob.trust.security.certificates import Credentials
 
@@ -59,7 +60,7 @@ class HubClient:
     async def introduce[M: link.Message](self, path: str, message: link.Message, bundle: str, reply: type[M]) -> M:
         """Send a request without a client certificate. bundle: the hub's CAs, in PEM. Raises HubError."""
         if bundle not in self._open:  # a new context for each request would cost a new connection
-            context = ssl.create_default_context(cadata=bundle)
+            context = create_context(cadata=bundle)
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             self._open = {bundle: context}
         return await self._post(path, message, self._open[bundle], names.enrolment_host(self.trust_domain), reply)

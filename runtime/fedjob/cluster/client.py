@@ -20,6 +20,7 @@ from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
 from ..api import server_side_apply
+from ..base.tls_checks import set_checks
 from .access import impersonation
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable, unreachable
 
@@ -272,6 +273,7 @@ async def connected(where: Where) -> AsyncIterator[Connection]:
         raise ClusterError(_no_cluster(where, e)) from e
     configuration.connection_pool_maxsize = 0  # unlimited: following logs takes one connection per container
     client = ApiClient(configuration)
+    set_checks(client.rest_client.ssl_context)
     try:
         connection = Connection(client, where.namespace or login.namespace, log_in)
         connection.context = login.context

@@ -6,6 +6,7 @@ The package oras (0.2) does not fit uploads of an hour: it has no timeouts and n
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import json
 import ssl
@@ -14,12 +15,13 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import count
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import requests
 from requests.adapters import HTTPAdapter
-from requests.utils import parse_dict_header
+from requests.utils import DEFAULT_CA_BUNDLE_PATH, parse_dict_header
 
 from ...api.limits import EXPORT_ATTEMPTS, EXPORT_REDIRECTS, EXPORT_WAIT_SECONDS
 from ...base.text.formatting import seconds_text
@@ -70,14 +72,32 @@ class _TemporaryError(ExportError):
         self.wait_seconds = wait_seconds
 
 
+def _trust(pool: Any, authorities: Path) -> None:
+    """Make a pool verify its server and proxy against a file or folder of CAs.
+
+    The contexts that urllib3 would make reject many private CAs; see `tls_checks`.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.hostname_checks_common_name = False
+    if authorities.is_dir():
+        context.load_verify_locations(capath=authorities)
+    else:
+        with contextlib.suppress(OSError):  # requests reports a missing or invalid file
+            context.load_verify_locations(cafile=authorities)
+    pool.conn_kw["ssl_context"] = context
+    if pool.proxy_config is not None:
+        pool.conn_kw["proxy_config"] = pool.proxy_config._replace(ssl_context=context)
+
+
 class _Adapter(HTTPAdapter):
     """Reads a reply that a server sends before it has the whole body, and before it closes the connection.
 
     urllib3 does so after BrokenPipeError. Python 3.11 reports that as SSLEOFError.
     """
 
-    def get_connection_with_tls_context(self, *args: Any, **options: Any) -> Any:
-        pool: Any = super().get_connection_with_tls_context(*args, **options)
+    def get_connection_with_tls_context(self, request: Any, verify: Any, *args: Any, **options: Any) -> Any:
+        pool: Any = super().get_connection_with_tls_context(request, verify, *args, **options)
+        _trust(pool, Path(verify if isinstance(verify, str) else DEFAULT_CA_BUNDLE_PATH))
 
         class Connection(pool.ConnectionCls):  # type: ignore[misc]
             def send(self, data: Any) -> None:
