@@ -3,6 +3,7 @@
 It prints the SHA-256 of each site's model as JSON. It is sent as text, as the image may be of an earlier release.
 """
 
+import contextlib
 import hashlib
 import json
 import sys
@@ -15,6 +16,18 @@ def hash_file(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
+def hash_models(folder: Path) -> dict[str, str]:
+    """Return the SHA-256 of each site's model. Raises OSError, where `glob` would leave out a site."""
+    try:
+        sites = sorted(folder.iterdir())
+    except FileNotFoundError:
+        return {}
+    digests = {}
+    for site in sites:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            digests[site.name] = hash_file(site / "model.safetensors")
+    return digests
+
+
 if __name__ == "__main__":
-    models = sorted(Path(sys.argv[1]).glob("*/model.safetensors"))
-    json.dump({path.parent.name: hash_file(path) for path in models}, sys.stdout)
+    json.dump(hash_models(Path(sys.argv[1])), sys.stdout)

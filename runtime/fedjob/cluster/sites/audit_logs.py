@@ -21,19 +21,30 @@ _NAME = re.compile("[a-z0-9][a-z0-9.-]*")
 _PAGE = "50"
 # Needs only Python, so that any image with it serves. Scripts can make links and pipes in their folders.
 _AS_TAR = """
-import pathlib, sys, tarfile
+import errno, fnmatch, pathlib, stat, sys, tarfile
+def find(path, parts):  # `glob` and `is_file` would leave out a log on any error
+    try:
+        if not parts:
+            return [path] if stat.S_ISREG(path.lstat().st_mode) else []
+        matches = [each for each in path.iterdir() if fnmatch.fnmatchcase(each.name, parts[0])]
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return []
+    except OSError as e:
+        if e.errno == errno.ELOOP:
+            return []
+        sys.exit(f"{path.relative_to(top)}: {e.strerror}")
+    return [found for each in matches for found in find(each, parts[1:])]
 top = pathlib.Path(sys.argv[1])
 with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", dereference=True) as archive:
-    for path in sorted(top.glob(sys.argv[3])):
-        if not path.is_symlink() and path.is_file():
-            try:
-                file = path.open("rb")
-            except OSError as e:
-                sys.exit(f"{path.relative_to(top)}: {e.strerror}")
-            entry = archive.gettarinfo(arcname=str(path.relative_to(top)), fileobj=file)
-            entry.size = min(entry.size, int(sys.argv[2]))
-            archive.addfile(entry, file)
-            file.close()
+    for path in sorted(find(top, sys.argv[3].split("/"))):
+        try:
+            file = path.open("rb")
+        except OSError as e:
+            sys.exit(f"{path.relative_to(top)}: {e.strerror}")
+        entry = archive.gettarinfo(arcname=str(path.relative_to(top)), fileobj=file)
+        entry.size = min(entry.size, int(sys.argv[2]))
+        archive.addfile(entry, file)
+        file.close()
 """
 
 

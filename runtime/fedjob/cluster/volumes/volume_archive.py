@@ -14,6 +14,7 @@ import tarfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from stat import S_ISDIR, S_ISREG
 
 EXIT_CHANGED = 3
 
@@ -64,8 +65,11 @@ def _hold_all(root: Path) -> list[_File]:
 
 
 def _read_manifests(root: Path) -> list[bytes]:
-    paths = (root / _CHECKPOINT / name for name in _MANIFESTS)
-    return [path.read_bytes() for path in paths if path.exists()]
+    found = []
+    for name in _MANIFESTS:
+        with contextlib.suppress(FileNotFoundError):
+            found.append((root / _CHECKPOINT / name).read_bytes())
+    return found
 
 
 def _walk(folder: Path) -> Iterator[Path]:
@@ -75,11 +79,15 @@ def _walk(folder: Path) -> Iterator[Path]:
     except FileNotFoundError:
         return
     for path in paths:
-        if path.is_symlink() or path.name in _SKIPPED or path.name.startswith(_HELD):
+        if path.name in _SKIPPED or path.name.startswith(_HELD):
             continue
-        if path.is_dir():
+        try:
+            mode = path.lstat().st_mode  # `is_file` would leave out a file on any error
+        except FileNotFoundError:
+            continue
+        if S_ISDIR(mode):
             yield from _walk(path)
-        elif path.is_file():
+        elif S_ISREG(mode):
             yield path
 
 
