@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from fedjob.base.files import make_folder
+from fedjob.base.files import exists, make_folder
 from fedjob.errors import ConfigError
 from fedjob_operator import names
 
@@ -78,7 +78,7 @@ class Home:
             raise ConfigError(f'{self.path}: engines cannot mount a path with any of , : " % \\; choose another --home')
         make_folder(self.path, 0o700)
         self._check_owner()
-        is_site = self.database_file.exists()
+        is_site = exists(self.database_file)
         if not is_site and any(self.path.iterdir()):
             raise ConfigError(f"{self.path} has other files; choose a new or empty folder with --home")
         self.path.chmod(0o700)
@@ -133,7 +133,7 @@ class Home:
     def _require_site(self) -> None:
         with contextlib.suppress(FileNotFoundError):
             self._check_owner()
-        if not (self.config_file.exists() and self.database_file.exists()):
+        if not (exists(self.config_file) and exists(self.database_file)):
             raise ConfigError(
                 f"{self.path} has no site; run `fedjob-site join` first, or use the account or the --home that has one"
             )

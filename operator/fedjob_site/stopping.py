@@ -7,6 +7,7 @@ import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from fedjob.base.files import list_matches
 from fedjob_operator import names
 
 from . import systemd
@@ -37,19 +38,19 @@ async def stop_clients(home: Home, database: Database, labels: Mapping[str, str]
 async def stop_all(home: Home, database: Database) -> None:
     """Have all scripts ended, also those that the store has lost. Raises what `stop_clients` does."""
     await stop_clients(home, database, {names.ROLE_LABEL: names.CLIENT})
-    await _stop_containers(home, home.pods.glob("*"))
+    await _stop_containers(home, list_matches(home.pods, "*"))
     for folder in _list_batches(home):
         await Batch(folder).withdraw()
 
 
 def count_scripts(home: Home) -> int:
     """Return how many containers and batch jobs may be running."""
-    containers = [each for each in map(Supervised, home.pods.glob("*")) if each.is_alive or _is_orphan(each)]
+    containers = [each for each in map(Supervised, list_matches(home.pods, "*")) if each.is_alive or _is_orphan(each)]
     return len(containers) + len(_list_batches(home))
 
 
 def _list_batches(home: Home) -> list[Path]:
-    return [record.parent for record in (home.read_config().folder / "batches").glob("*/job.json")]
+    return [record.parent for record in list_matches(home.read_config().folder / "batches", "*/job.json")]
 
 
 def _is_orphan(container: Supervised) -> bool:

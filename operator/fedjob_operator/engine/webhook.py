@@ -18,6 +18,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from fedjob.api.limits import WEBHOOK_SECONDS
 from fedjob.api.v1alpha1.policy import Webhook
 from fedjob.base import tls_checks
+from fedjob.base.files import is_file
 
 from .. import names
 from ..kube.cluster import Cluster
@@ -88,7 +89,7 @@ async def post(target: Target, message: Mapping[str, Any]) -> None:
 
 def _read_folder(folder: Path) -> dict[str, bytes]:
     try:
-        return {key: (folder / key).read_bytes() for key in (_URL_KEY, _CA_KEY) if (folder / key).is_file()}
+        return {key: (folder / key).read_bytes() for key in (_URL_KEY, _CA_KEY) if is_file(folder / key)}
     except OSError as e:
         raise WebhookError(f"cannot read {e.filename}: {e.strerror}") from None
 

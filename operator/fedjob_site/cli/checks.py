@@ -11,6 +11,7 @@ import socket
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from fedjob.base.files import list_matches
 from fedjob.base.terminal import say
 from fedjob.base.text.formatting import seconds_text
 
@@ -175,7 +176,7 @@ def _check_changes(config: Config, home: Home, before: Config | None) -> Iterato
     """Yield the changes that would lose track of a container, of spent privacy budget, or of audit logs."""
     if before is None:
         return
-    has_containers = any(home.pods.glob("*")) or any((before.folder / "batches").glob("*/job.json"))
+    has_containers = any(list_matches(home.pods, "*")) or any(list_matches(before.folder / "batches", "*/job.json"))
     if has_containers and (config.file.engine, config.folder) != (before.file.engine, before.folder):
         yield Finding("engine and folder cannot change while scripts run; run `fedjob-site suspend` first")
     moves = {
@@ -183,7 +184,7 @@ def _check_changes(config: Config, home: Home, before: Config | None) -> Iterato
         "audit logs": (before.audit_folder, config.audit_folder),
     }
     for what, (old, new) in moves.items():
-        if any(old.glob("*")) and not any(new.glob("*")):
+        if any(list_matches(old, "*")) and not any(new.glob("*")):
             yield Finding(f"the {what} of jobs would be left behind; suspend the site, and copy {old} to {new} first")
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from fedjob import __version__
-from fedjob.base.files import atomic_write
+from fedjob.base.files import atomic_write, exists
 from fedjob.base.terminal import say
 from fedjob.errors import ConfigError, IdentityError
 from fedjob.jobfile import resources
@@ -176,7 +176,7 @@ def _read_code(given: str) -> str:
 
 
 def _find_settings(home: Home, policy: Path | None) -> tuple[str, Config]:
-    if policy is None and not home.config_file.exists():
+    if policy is None and not exists(home.config_file):
         raise ConfigError(
             "--policy: missing; name a file with at least the line `engine: Podman`, or use --data and --load"
         )
@@ -191,7 +191,7 @@ def _draft_settings(
     if image is None:
         raise ConfigError("--data: needs --load FILE, the image that jobs may use; for a registry, use --policy")
     text = first_settings.describe(datasets, image.name)
-    if home.config_file.exists() and text_of(home.config_file) != text:
+    if exists(home.config_file) and text_of(home.config_file) != text:
         remedy = f"omit --data to keep them, or edit a copy and run: {write_command(home, 'apply', 'site.yaml')}"
         raise ConfigError(f"--data: {home.config_file} has other settings; {remedy}")
     return text, configuration.parse(text, "--data", home.path)

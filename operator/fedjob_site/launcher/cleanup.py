@@ -14,7 +14,7 @@ from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from fedjob.base.files import make_folder
+from fedjob.base.files import list_matches, make_folder
 from fedjob_operator import names
 from fedjob_operator.controllers.sitejob.job_claims import has_weights_only_at_sites
 from fedjob_operator.kube.cluster import ApiError
@@ -65,7 +65,7 @@ def _find_old_state(machine: Machine, site_jobs: Sequence[Raw], before: float) -
     """
     markers = machine.home.path / "deleted"
     make_folder(markers)
-    folders = {path.name: path for path in machine.config.state_folder.glob(f"{names.CHILD_PREFIX}*")}
+    folders = {path.name: path for path in list_matches(machine.config.state_folder, f"{names.CHILD_PREFIX}*")}
     published = _note_published(machine, site_jobs, folders.keys())
     with_only_copy = {name for name in folders.keys() - published if _has_weights(folders[name])}
     unfinished = {raw["metadata"]["name"] for raw in site_jobs if not is_of_complete_job(raw)}
@@ -82,7 +82,7 @@ def _find_old_state(machine: Machine, site_jobs: Sequence[Raw], before: float) -
 
 def _has_weights(folder: Path) -> bool:
     """Return whether a job's state has a model of a decentralized workflow, or what its script has kept."""
-    return any(any(folder.glob(pattern)) for pattern in ("*/held/*", "*/keep-*"))
+    return any(list_matches(folder, pattern) for pattern in ("*/held/*", "*/keep-*"))
 
 
 def _note_published(machine: Machine, site_jobs: Sequence[Raw], folders: Container[str]) -> set[str]:

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from fedjob.base.files import atomic_write, make_folder
+from fedjob.base.files import atomic_write, exists, make_folder
 from fedjob_operator import names
 
 from ..config import Config, find_overlaps
@@ -71,7 +71,7 @@ class DataFolders:
 
     def needs_content(self, located: Path) -> bool:
         """Return whether a folder from `locate` can be empty only by a fault."""
-        return _name_marker(self._home, self._named[located]).exists()
+        return exists(_name_marker(self._home, self._named[located]))
 
     async def locate(self, spec: PodSpec) -> dict[str, Path]:
         """Return the real folder of each mount of data, by its path in the container. Raises MissingError."""
@@ -135,7 +135,7 @@ class DataFolders:
         if has_content:
             with contextlib.suppress(OSError):
                 record_content(self._home, folder, has_content=True)
-        elif _name_marker(self._home, folder).exists():
+        elif exists(_name_marker(self._home, folder)):
             return "is empty, and may not be mounted yet; if it is meant to be empty, run `fedjob-site apply`"
         return ""
 

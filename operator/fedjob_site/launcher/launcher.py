@@ -6,6 +6,7 @@ import asyncio
 import logging
 from datetime import UTC, datetime
 
+from fedjob.base.files import list_matches
 from fedjob_operator import names
 from fedjob_operator.kube.cluster import ApiError
 from fedjob_operator.resources.observed import Raw, owner_uid
@@ -98,7 +99,7 @@ class Launcher:
     async def _stop_strays(self) -> None:
         """End the containers of pods that the store lacks, as after it was restored from a backup."""
         known = {pod["metadata"]["uid"] for pod in self._database.select(names.POD.name, NAMESPACE)}
-        for folder in [folder for folder in self._machine.home.pods.glob("*") if folder.name not in known]:
+        for folder in [folder for folder in list_matches(self._machine.home.pods, "*") if folder.name not in known]:
             log.warning("stopping a container that the site's store does not know", extra={"object": folder.name})
             try:
                 await _stop_container(self._machine, Supervised(folder))

@@ -12,6 +12,8 @@ import sys
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from fedjob.base.files import exists
+
 from ..engines.engine import Invocation
 from ..engines.programs import inherit_environment
 from . import processes, supervisor
@@ -37,7 +39,7 @@ class Supervised:
     @property
     def has_started(self) -> bool:
         """Whether a supervisor may have been started. No folder gets a second one."""
-        return (self.folder / supervisor.LOCK_FILE).exists()
+        return exists(self.folder / supervisor.LOCK_FILE)
 
     @property
     def base_provider(self) -> Supervised:
@@ -109,7 +111,7 @@ class Supervised:
     @property
     def was_told_to_stop(self) -> bool:
         """Whether `stop` was called."""
-        return (self.folder / supervisor.STOP_FILE).exists()
+        return exists(self.folder / supervisor.STOP_FILE)
 
     def record_fault(self, fault: str) -> None:
         """Record which fault of the site has ended the container, "" for none. The first record stays."""

@@ -167,12 +167,23 @@ def _is_shutting_down() -> bool:
     return False
 
 
+def _is_cut() -> bool:
+    """Return whether the script may send nothing more, however long it takes to end.
+
+    Raises OSError if the system cannot tell, which also ends a connection.
+    """
+    try:
+        Path(STOP_FILE).stat()
+    except FileNotFoundError:
+        return False
+    return True
+
+
 def _start_relay(route_file: Path, log: _Log) -> None:
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(SOCKET_FILE)  # a relative path, as that of a socket has at most 107 bytes
     listener.listen(relay.MOST_CONNECTIONS)
-    is_cut = Path(STOP_FILE).exists  # a stopped script sends nothing more, however long it takes to end
-    threading.Thread(target=relay.serve, args=(listener, route_file, log.complain, is_cut), daemon=True).start()
+    threading.Thread(target=relay.serve, args=(listener, route_file, log.complain, _is_cut), daemon=True).start()
 
 
 def _run(orders: Orders, log: _Log, signalled: threading.Event) -> int:

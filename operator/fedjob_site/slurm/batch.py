@@ -21,7 +21,7 @@ from pydantic import BaseModel
 
 from fedjob.api.backoff import backoff_seconds
 from fedjob.api.config import TASK_ANSWER_FILE
-from fedjob.base.files import atomic_write, make_folder
+from fedjob.base.files import atomic_write, exists, make_folder
 from fedjob.base.text.formatting import bytes_text
 from fedjob.per_task import queue_files
 from fedjob.per_task.queue_files import BatchState
@@ -152,7 +152,7 @@ class Batch:
 
     async def _follow(self, record: _Record, prepare: Prepare | None, limit_bytes: int | None) -> None:
         files = self.folder / record.folder
-        exit_code = commands.read_exit_code(files) if files.exists() else None
+        exit_code = commands.read_exit_code(files) if exists(files) else None
         # Otherwise only Slurm knows the cause: a preempted script may exit with any code.
         if exit_code == 0 and self._has_answer(record):
             self._publish_end(record, End(exit_code))
@@ -163,7 +163,7 @@ class Batch:
             return
         await self._poll(record)
 
-        has_started = (files / commands.STARTED).exists()
+        has_started = exists(files / commands.STARTED)
         if not record.is_submitted and (self._entry is not None or has_started):
             self._write_record(record.model_copy(update={"is_submitted": True}))
         elif not record.is_submitted:

@@ -13,6 +13,7 @@ from typing import Final
 
 from fedjob.api.quantity import number
 from fedjob.base.environment import CPUS_VARIABLE
+from fedjob.base.files import exists
 
 from ..config import Slurm
 from ..engines.apptainer import VARIABLE_PREFIX
@@ -181,7 +182,7 @@ def read_exit_code(folder: Path) -> int | None:
 
 def read_fault(folder: Path) -> str:
     """Return the fault that a batch job has found on its node, "" for none."""
-    return next((fault for fault, name in _MARKERS.items() if (folder / name).exists()), "")
+    return next((fault for fault, name in _MARKERS.items() if exists(folder / name)), "")
 
 
 async def find_enforced() -> frozenset[str]:

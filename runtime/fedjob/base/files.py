@@ -1,4 +1,8 @@
-"""Durable, atomic writes and reuse of large files."""
+"""Durable, atomic writes, reuse of large files, and look-ups that tell a missing file from a failing disk.
+
+`Path.exists`, `Path.is_file`, `Path.is_dir` and `Path.glob` take any error for absence. Use the look-ups of this module
+wherever absence means starting afresh, skipping a check, deleting or overwriting.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,7 @@ import contextlib
 import errno
 import fcntl
 import os
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,7 +18,64 @@ from typing import IO
 
 _RECYCLED_BYTES = 1 << 20  # creating a smaller file costs next to nothing
 _UNSUPPORTED = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)  # as by network file systems
+_ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 _FIT = 0.02  # share by which files of the same kind may differ, in their headers
+
+
+def exists(path: Path) -> bool:
+    """Return whether a path leads to anything. Raises OSError if the system cannot tell."""
+    return _read_mode(path) is not None
+
+
+def is_file(path: Path) -> bool:
+    """Return whether a path leads to a regular file. Raises OSError if the system cannot tell."""
+    return stat.S_ISREG(_read_mode(path) or 0)
+
+
+def is_dir(path: Path) -> bool:
+    """Return whether a path leads to a folder. Raises OSError if the system cannot tell."""
+    return stat.S_ISDIR(_read_mode(path) or 0)
+
+
+def _read_mode(path: Path) -> int | None:
+    try:
+        return path.stat().st_mode
+    except ValueError:  # no file has NUL in its name
+        return None
+    except OSError as e:
+        if e.errno not in _ABSENT:
+            raise
+        return None
+
+
+def list_matches(folder: Path, pattern: str) -> list[Path]:
+    """Return the paths below a folder that match a pattern, in no order. Raises OSError.
+
+    Each name in the pattern may have one `*`, which is the only wildcard. A missing folder has no matches. Subfolders
+    that this account may not read, such as `lost+found`, are left out.
+    """
+    first, _, rest = pattern.partition("/")
+    try:
+        found = [path for path in folder.iterdir() if _is_match(path.name, first)]
+    except OSError as e:
+        if e.errno not in _ABSENT:
+            raise
+        return []
+    if not rest:
+        return found
+
+    below = []
+    for path in found:
+        with contextlib.suppress(PermissionError):
+            below += list_matches(path, rest)
+    return below
+
+
+def _is_match(name: str, pattern: str) -> bool:
+    start, star, end = pattern.partition("*")
+    if not star:
+        return name == pattern
+    return name.startswith(start) and name.removeprefix(start).endswith(end)
 
 
 def sync_descriptor(fd: int) -> None:

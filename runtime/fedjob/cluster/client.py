@@ -20,6 +20,7 @@ from kubernetes.aio.client import ApiClient, Configuration
 from kubernetes.aio.config import ConfigException, load_incluster_config, load_kube_config
 
 from ..api import server_side_apply
+from ..base.files import exists
 from ..base.tls_checks import set_checks
 from .access import impersonation
 from .errors import ApiFailure, ClusterError, ExecFailed, StreamCut, Unreachable, unreachable
@@ -289,7 +290,7 @@ async def _configure(where: Where, configuration: Configuration) -> _Login:
     Raises ConfigException, and the errors of reading the file.
     """
     named = str(where.kubeconfig or os.environ.get("KUBECONFIG") or "")
-    if not named and not _USUAL.exists() and _IN_CLUSTER_NAMESPACE.exists():
+    if not named and not exists(_USUAL) and _IN_CLUSTER_NAMESPACE.exists():
         load_incluster_config(client_configuration=configuration)
         return _Login(_IN_CLUSTER_NAMESPACE.read_text(encoding="utf-8").strip())
     paths = named or str(_USUAL)

@@ -10,6 +10,7 @@ from typing import Protocol, override
 from ..api import config as configuration
 from ..api.config import ServerConfig
 from ..base.environment import CODE_COPY, CODE_FOLDER, UNIX_SCHEME
+from ..base.files import exists, is_dir
 from ..base.text.last_error import TERMINATION_VARIABLE
 from ..errors import ConfigError
 from . import gpus
@@ -152,7 +153,7 @@ def _list_defaults(run: Run, data_sites: list[str]) -> dict[str, str]:
 
 def check_mode(folder: Path, *, as_site: bool) -> None:
     """Raise ConfigError unless a run is resumed as it began. The sites of a rehearsal keep their state elsewhere."""
-    was_rehearsal = (folder / FOLDER).is_dir()
+    was_rehearsal = is_dir(folder / FOLDER)
     if was_rehearsal and not as_site:
         raise ConfigError(f"{folder.name} began with --as-site; repeat this option to resume it")
     if as_site and not was_rehearsal:
@@ -161,5 +162,5 @@ def check_mode(folder: Path, *, as_site: bool) -> None:
 
 def _check_unexposed(folder: Path) -> None:
     """Raise ConfigError if the job's code could write the state of a run, which a resumed run trusts."""
-    if (folder / FOLDER / SERVER).exists():
+    if exists(folder / FOLDER / SERVER):
         raise ConfigError(f"{folder.name}: a SiteJob with a custom workflow cannot be resumed; leave out --resume")

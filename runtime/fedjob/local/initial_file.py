@@ -6,7 +6,7 @@ import contextlib
 import logging
 from pathlib import Path
 
-from ..base.files import make_folder
+from ..base.files import exists, list_matches, make_folder
 from ..errors import ConfigError, StateError
 from ..server.state.job_record import JobRecord
 from ..transport.objects import checkpoint_folder, model_file
@@ -23,7 +23,7 @@ def checked(path: Path, stated: str | None, state: Path) -> Path:
         file = state / _CONVERTED
         if not began:
             file.unlink(missing_ok=True)
-        if not file.exists():
+        if not exists(file):
             make_folder(state)
             file = checkpoint_folder.prepare(path, file, stated or began)
         layout = model_file.layout_of(file)
@@ -42,6 +42,6 @@ def checked(path: Path, stated: str | None, state: Path) -> Path:
 def _began_with(state: Path) -> str:
     """Return the digest of the model from which a resumed run has started, "" if it has not started."""
     with contextlib.suppress(StateError):  # the server reports it
-        if (origin := JobRecord(state, 0).origin) and any((state / "checkpoint").glob("*")):
+        if (origin := JobRecord(state, 0).origin) and any(list_matches(state / "checkpoint", "*")):
             return origin.digest
     return ""

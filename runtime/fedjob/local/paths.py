@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ..api import Site
+from ..base.files import exists
 from ..base.text.formatting import names_text
 from ..errors import ConfigError
 from .run import Run
@@ -40,7 +41,7 @@ def locate_data(run: Run, site: Site) -> Path | None:
     if path is None:
         raise ConfigError(f"site {site.name} needs the data {site.data!r}; set its path with --data {site.data}=PATH")
     with usable(f"--data {site.data}={path}"):
-        if path.exists():
+        if exists(path):
             return path.resolve()
     raise ConfigError(f"--data {site.data}={path}: no such file or folder")
 

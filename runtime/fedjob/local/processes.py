@@ -14,7 +14,7 @@ from pathlib import Path
 
 from ..api import FederatedJob
 from ..api.config import ServerConfig, path_read
-from ..base.files import atomic_write, make_folder, sync_folder
+from ..base.files import atomic_write, exists, make_folder, sync_folder
 from ..errors import ConfigError, JobFailed, StateError
 from ..jobfile import JobFileError, changes, defaults, delta, synthetic_data, to_yaml
 from ..jobfile.load import check_defaults, load_stored
@@ -283,7 +283,7 @@ def _provide_initial_model(run: Run, mode: Mode) -> Path | None:
             "spec.model.initial.path with the file of `fedjob download`, or with model.safetensors of a local run"
         )
     path = run.folder / "state" / "initial.safetensors"
-    if not path.exists():
+    if not exists(path):
         mode.make_initial_model(run, path)
     return path
 

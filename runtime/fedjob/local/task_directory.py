@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from ..base.files import exists
+
 
 def locate(site_directory: Path) -> Path:
     """Return a sibling of the site's working directory, so that paths such as ../data keep their meaning."""
@@ -22,7 +24,7 @@ def create(site_directory: Path, code: Path) -> Path:
 def collect(site_directory: Path) -> None:
     """Move a task's files to the site's working directory, where the user looks for them. Raises OSError."""
     directory = locate(site_directory)
-    if directory.exists():
+    if exists(directory):
         _merge(directory, site_directory)
 
 

@@ -27,7 +27,7 @@ from typing import Final
 
 from ..api.base_orders import FILES_FOLDER, Census, Orders
 from ..api.limits import BASE_FILES
-from ..base.files import write_at
+from ..base.files import exists, write_at
 from ..base.text.formatting import bytes_text
 from ..errors import ConfigError
 from .bundle import Bundle, Digests, OtherDigestError, find_pinned, list_files
@@ -135,7 +135,7 @@ def _reject_links(bundle: Bundle) -> None:
 def _is_intact(entry: Path) -> bool:
     """Return whether an entry has the files of its model, and no others."""
     files = entry / FILES_FOLDER
-    if not files.exists():
+    if not exists(files):
         return False
     try:
         bundle = Bundle.of_files(files, list_files(files))
@@ -182,7 +182,7 @@ def _lock(folder: Path, mode: int) -> Iterator[None]:
 
 
 def _is_locked(folder: Path) -> bool:
-    if not (folder / "lock").exists():  # a full volume could not create it
+    if not exists(folder / "lock"):  # a full volume could not create it
         return False
     with (folder / "lock").open("a+b") as file:
         try:

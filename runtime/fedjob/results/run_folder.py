@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any
 
-from ..base.files import atomic_write
+from ..base.files import atomic_write, is_dir, is_file
 from ..base.text.formatting import version_text
 from ..errors import ConfigError, StateError
 from ..jobfile import JobFileError, defaults
@@ -52,8 +52,8 @@ def latest(runs: Path, name: str) -> Path:
     A run that ended before its first checkpoint has nothing to resume, and must not hide one that has.
     Raises ConfigError if there is none, or if a folder cannot be read.
     """
-    found = [p for p in runs.iterdir() if _has_name(p, name) and (p / RECORD).is_file()] if runs.is_dir() else []
-    found.sort(key=lambda p: ((p / _STATE).is_dir(), (p / RECORD).stat().st_mtime_ns, p.name), reverse=True)
+    found = [p for p in runs.iterdir() if _has_name(p, name) and is_file(p / RECORD)] if is_dir(runs) else []
+    found.sort(key=lambda p: (is_dir(p / _STATE), (p / RECORD).stat().st_mtime_ns, p.name), reverse=True)
     for folder in found:
         if recall(folder)["job"] == name:
             return folder

@@ -14,6 +14,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from ..api.v1alpha1.retention import EXIT_NO_RESULTS
+from ..base.files import list_matches
 from ..telemetry.records import HISTORY_FILE
 from ..telemetry.script_log import SCRIPT_LOGS_FILE
 from .state import attempts
@@ -38,7 +39,7 @@ def clean(volume: Path, *, is_complete: bool) -> bool:
     _tidy_checkpoint(state / _CHECKPOINT)
     _remove_all_but(run, [path.name for path in _list(run) if _is_published(path)])
 
-    has_results = is_complete or any(any(run.glob(pattern)) for pattern in _RESULTS)
+    has_results = is_complete or any(list_matches(run, pattern) for pattern in _RESULTS)
     return has_results or (keeps_checkpoint and _has_trained(state, run))
 
 

@@ -10,6 +10,7 @@ from ..api import Split
 from ..api.config import ServerConfig
 from ..api.limits import SITE_TABLES
 from ..api.v1alpha1.workflows.peer import PeerWorkflow
+from ..base.files import exists
 from ..errors import CodecError, FedJobError, StateError
 from ..model.held import MODEL, Held
 from ..telemetry.missing_sites import find_in_rounds
@@ -59,7 +60,7 @@ def prepare(config: ServerConfig, job: Coordinator, state: State) -> None:
     elif _stays_at_sites(config):
         held = job.deliveries.held
         offer = Offer(held=held, description=job.described.packed, reason="" if held else "Unavailable")
-    elif not ((config.run / MODEL_FILE).exists() or isinstance(state, StatePerSite)):
+    elif not (exists(config.run / MODEL_FILE) or isinstance(state, StatePerSite)):
         offer = Offer(reason="NoModel", tables=_pack_tables(config, job))
     elif not job.deliveries.waiting_sites():
         return
@@ -104,7 +105,7 @@ def _stays_at_sites(config: ServerConfig) -> bool:
         return False
     if workflow.traits.exchanges_activations:
         return True
-    return not (workflow.options.publish and (config.run / MODEL_FILE).exists())
+    return not (workflow.options.publish and exists(config.run / MODEL_FILE))
 
 
 def _exchanged(config: ServerConfig, job: Coordinator, master: Tree | None, site: str = "") -> TensorFile:

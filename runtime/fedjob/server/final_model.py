@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ..api.config import ServerConfig
-from ..base.files import make_folder
+from ..base.files import exists, make_folder
 from ..model.description import Description
 from ..telemetry.records import SITE_MODELS_FOLDER, FinalModel
 from ..tensors import precision
@@ -65,4 +65,4 @@ def publish_each(config: ServerConfig, masters: Mapping[str, Tree], initial: str
 
 def published(path: Path) -> FinalModel | None:
     """Return the final model that an earlier process of this job has published, or None."""
-    return FinalModel(file_digest(path), path.stat().st_size) if path.exists() else None
+    return FinalModel(file_digest(path), path.stat().st_size) if exists(path) else None

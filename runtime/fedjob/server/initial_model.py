@@ -10,7 +10,7 @@ from pathlib import Path, PurePath
 
 from ..api.config import ServerConfig
 from ..api.v1alpha1.names import INITIAL_FILE
-from ..base.files import reclaim
+from ..base.files import is_file, reclaim
 from ..base.text.absences import grouped
 from ..client.weights.adapters import replaced
 from ..errors import JobFailed, PeerFailed, StateError
@@ -109,9 +109,9 @@ def _not_at_sites(config: ServerConfig, coordinator: Coordinator, initial: Tenso
 def _adopt_dtypes(config: ServerConfig, coordinator: Coordinator, model: Tree) -> Tree:
     """Return a checkpoint whose 16-bit tensors have the dtypes in which the script trains. No tensor is narrowed."""
     spec = config.job.spec
-    is_file = spec.model.initial is None or not spec.model.initial.object
+    is_from_file = spec.model.initial is None or not spec.model.initial.object
     halves = [tensor for tensor in model.layout.specs if tensor.dtype in precision.HALVES]
-    if not (is_file and spec.workflow.rounds and halves):
+    if not (is_from_file and spec.workflow.rounds and halves):
         return model
     answers = _ask_scripts(config, coordinator, script_dtypes.DTYPES)
     listed = next(filter(None, answers), None)
@@ -157,7 +157,7 @@ def _description(initial: TensorFile) -> Description:
     """Return what the file's metadata says, or the configuration beside an adapter that PEFT has saved."""
     beside = initial.path.with_name(CONFIG_FILE)
     try:
-        if (initial.path.name == WEIGHTS_FILE or initial.path == Path(INITIAL_FILE)) and beside.is_file():
+        if (initial.path.name == WEIGHTS_FILE or initial.path == Path(INITIAL_FILE)) and is_file(beside):
             return read_description(json.dumps({"adapter": json.loads(beside.read_bytes())}))
         return read_description(initial.layout.description)
     except ValueError as e:

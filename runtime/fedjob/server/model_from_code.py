@@ -23,7 +23,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ..base.files import atomic_writer, remove_temporary
+from ..base.files import atomic_writer, exists, remove_temporary
 from ..errors import ConfigError, exit_code_of
 from ..model import Weights, holds_tensors
 
@@ -107,7 +107,7 @@ def _arguments(name: str) -> tuple[list[Any], dict[str, Any]]:
 
 def copy(source: Path, target: Path) -> None:
     """Copy `source` to `target` atomically, unless `target` exists. Raises ConfigError."""
-    if target.exists():
+    if exists(target):
         return
     try:
         remove_temporary(target)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from ..base.files import exists
 from ..telemetry.records import HISTORY_FILE, read_history
 from ..transport.objects.chunks import CHUNK_BYTES
 from ..workflows.algorithm import State
@@ -120,6 +121,6 @@ class StateSaver:
 def _sync_now(run: JobRun) -> None:
     """Return once the newest state and the history would survive a power cut."""
     history = run.config.run / HISTORY_FILE
-    also = [history] if history.exists() else []
+    also = [history] if exists(history) else []
     sync = partial(checkpoint.make_durable, run.config.state / CHECKPOINT, also, run.coordinator.recycled)
     run.coordinator.retry_while_disk_full(sync)

@@ -10,7 +10,7 @@ import logging
 from functools import partial
 
 from ..api.defects import Defect
-from ..base.files import atomic_write
+from ..base.files import atomic_write, exists
 from ..base.text.formatting import plural, round_text
 from ..workflows import stagnation
 from ..workflows.algorithm import State, StatePerSite
@@ -27,7 +27,7 @@ def note_round(run: JobRun, before: State, after: State) -> None:
     marker = run.config.state / _MARKER
     traits = run.spec.workflow.traits
     expects_training = traits.starts_from_model and not traits.trains_freely
-    if not expects_training or (before.round and not marker.exists()):
+    if not expects_training or (before.round and not exists(marker)):
         return
     if not _is_unchanged(before, after):
         marker.unlink(missing_ok=True)
@@ -54,6 +54,6 @@ def _list_digests(state: State) -> set[str]:
 
 def require_training(run: JobRun, state: State) -> None:
     """Raise JobFailed if the rounds up to this state have left the model unchanged, unless the job accepts that."""
-    if state.round and (run.config.state / _MARKER).exists():
+    if state.round and exists(run.config.state / _MARKER):
         cause = f"after {plural(state.round, 'round')}, the model still has its initial weights"
         run.coordinator.require_accepted(Defect("ModelUnchanged", cause))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ...base.files import exists
 from ...cluster.access import needs
 from ..options import Output, OutputOption
 from .options import EXIT_CODES, Context, Kubeconfig
@@ -35,7 +36,7 @@ def backup(
 
     Example: `fedjob hub backup hub-backup`
     """
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+    if exists(folder) and (not folder.is_dir() or any(folder.iterdir())):
         refuse(f"{folder}: exists and is not an empty folder; give each backup a new one")
 
     async def work(cluster: Connection) -> int:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ...api.endings import STATE_UNWRITABLE
-from ...base.files import atomic_writer, remove_temporary, sync_file, sync_folder
+from ...base.files import atomic_writer, list_matches, remove_temporary, sync_file, sync_folder
 from ...errors import StateError
 from ...tensors.safetensors import view
 from ...tensors.tree import Tree, in_memory
@@ -57,7 +57,7 @@ def link(folder: Path, key: wire.Key, state: TensorFile) -> None:
 
 def sync(folder: Path, key: wire.Key) -> None:
     """Flush the state that goes with the result of a task to disk, if there is one. Raises OSError."""
-    for path in folder.glob(f"{_stem(key)}*"):
+    for path in list_matches(folder, f"{_stem(key)}*"):
         sync_file(path)
         sync_folder(folder)
         sync_folder(folder.parent)
@@ -65,7 +65,7 @@ def sync(folder: Path, key: wire.Key) -> None:
 
 def drop(folder: Path, key: wire.Key) -> None:
     """Delete the state that came with the result of a task: the result does not count."""
-    for path in folder.glob(f"{_stem(key)}*"):
+    for path in list_matches(folder, f"{_stem(key)}*"):
         path.unlink()
 
 
@@ -77,7 +77,7 @@ def load(folder: Path, counted: int) -> Any | None:
 
 def find_round(folder: Path, counted: int) -> int:
     """Return the round, from 1, of the newest state that has counted; 0 without one. Reads no file."""
-    rounds = (_round_of(path) + 1 for path in folder.glob("keep-*"))
+    rounds = (_round_of(path) + 1 for path in list_matches(folder, "keep-*"))
     return max((number for number in rounds if number <= counted), default=0)
 
 
@@ -94,12 +94,12 @@ def explain_errors() -> Iterator[None]:
 
 def loaded_path(folder: Path) -> Path:
     """Return the file whose values `load` has just returned."""
-    return max(folder.glob("keep-*"))
+    return max(list_matches(folder, "keep-*"))
 
 
 def copy_newest(folder: Path, target: Path) -> None:
     """Copy the newest state, if there is one. Raises OSError, also if the copy would fill its volume."""
-    newest = max(folder.glob("keep-*"), default=None)
+    newest = max(list_matches(folder, "keep-*"), default=None)
     if newest is None:
         return
     remove_temporary(target)
@@ -122,7 +122,7 @@ def last_file(folder: Path, counted: int) -> TensorFile | None:
 
     counted: number of rounds up to that of the last result that counted.
     """
-    saved = sorted(folder.glob("keep-*"))
+    saved = sorted(list_matches(folder, "keep-*"))
     usable = [path for path in saved if _round_of(path) < counted][-_SAVED:]
     for path in saved:
         if path not in usable:

@@ -14,7 +14,7 @@ from datetime import datetime
 
 from ...api.config import SiteConfig
 from ...api.limits import CARD_BYTES
-from ...base.files import atomic_writer
+from ...base.files import atomic_writer, exists
 from ...errors import IdentityError
 from ...trust.security import cards, certificates
 from ...trust.security.cards import Card
@@ -45,7 +45,7 @@ def own_key(config: SiteConfig, credentials: Credentials) -> OwnKey:
     """Return the key that the site's operator has made, or else one of the client's own. Raises IdentityError."""
     folder = (config.tls / "..data").resolve() if (config.tls / "..data").exists() else config.tls
     try:
-        if (folder / cards.KEY_FILE).exists():
+        if exists(folder / cards.KEY_FILE):
             key = OwnKey(
                 (folder / cards.KEY_FILE).read_bytes(),
                 cards.read((folder / cards.CARD_FILE).read_text(encoding="utf-8")),

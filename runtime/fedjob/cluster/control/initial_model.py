@@ -12,6 +12,7 @@ from ...api.v1alpha1.names import (
     UPLOADED_ANNOTATION,
     upload_place,
 )
+from ...base.files import exists
 from ...base.text.formatting import bytes_text
 from ...errors import ConfigError
 from ...jobfile import JobFileError
@@ -65,7 +66,7 @@ async def _read_if_new(path: Path, stated: str | None, uploaded: list[str]) -> L
     stated: the digest in the job file, if any. uploaded: from `_uploaded`.
     """
     has_suitable_upload = bool(uploaded) and stated in (None, uploaded[0])
-    if not path.exists() and has_suitable_upload:  # the job can be submitted again without the file
+    if not exists(path) and has_suitable_upload:  # the job can be submitted again without the file
         return None
     model = await asyncio.to_thread(read_model, path, stated)
     return None if _marks(model) == uploaded else model

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ...api import JobSpec
 from ...api.v1alpha1.fields import byte_count
+from ...base.files import exists
 from ...base.text.formatting import bytes_text
 from ...errors import ConfigError, StateError
 from ...model.description import read_description
@@ -42,7 +43,7 @@ def with_digest(source: Source) -> Source:
     if initial is None or path is None:
         return source
     with rejecting(f"{source.path}: spec.model.initial.path: "):
-        if initial.digest and not path.exists():
+        if initial.digest and not exists(path):
             return source
         model = read_model(path, initial.digest)
         check_model(model, source.job.spec)

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ...api.v1alpha1.names import INITIAL_FILE, MADE_INITIAL_FILE, STATE_FOLDER
 from ...api.v1alpha1.workflows import read_rounds
+from ...base.files import exists
 from ...base.text.formatting import plural
 from ...errors import StateError
 from ...model.description import Description
@@ -61,7 +62,7 @@ async def download_checkpoint(cluster: Connection, job: Raw, output: Path | None
     if (end := verdict(job)) and end[0]:  # a decentralized job's last model is in no checkpoint
         notify(f"{job['metadata']['name']} is complete; this is its final model")
         return await download_model(cluster, job, output, image, force=force)
-    if output and output.exists() and not force:
+    if output and exists(output) and not force:
         raise TargetExists(f"{output} exists; {OVERWRITE_HINT}")
     async with Volume(cluster, job, image) as volume:
         rounds, target = await save(volume, output, force=force)
@@ -88,7 +89,7 @@ async def save(volume: Volume, output: Path | None, *, force: bool = False) -> t
     whole = master
     if existing_file(model := assembled(master, initial, known)) is None:
         whole = await asyncio.to_thread(write, part_of(target, "whole"), model)
-    if target.exists() and not force and await asyncio.to_thread(file_digest, target) != whole.digest:
+    if exists(target) and not force and await asyncio.to_thread(file_digest, target) != whole.digest:
         raise TargetExists(f"{target} exists and differs; {OVERWRITE_HINT}")
     whole.path.replace(target)
     for used in filter(None, (master, initial)):

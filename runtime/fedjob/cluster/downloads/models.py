@@ -9,6 +9,7 @@ from pathlib import Path
 
 from ...api.v1alpha1.base_model import Base
 from ...api.v1alpha1.workflows import traits_of
+from ...base.files import exists
 from ...base.program import program
 from ...errors import StateError
 from ...results.export.local_base import complete_adapter
@@ -54,7 +55,7 @@ async def download_model(
         file, model = await choose_model(volume, best=best)
         if await has_model(target, model):
             notify(f"{target} already has this model")
-        elif target.exists() and not force:
+        elif exists(target) and not force:
             raise TargetExists(f"{target} exists and differs; {OVERWRITE_HINT}")
         else:
             await fetch_model(volume, file, model, target)

@@ -15,7 +15,7 @@ from pathlib import Path
 from uuid import UUID
 
 from ...api.v1alpha1.names import RUN_FOLDER
-from ...base.files import atomic_write
+from ...base.files import atomic_write, exists
 from ...errors import StateError
 from ...results.export.run_adapters import complete_adapters
 from ...results.report.page import write_reports
@@ -206,5 +206,5 @@ def _write_twins(model: Path) -> None:
     try:
         model_files.place(staged, model)
     finally:
-        if staged.exists():
+        if exists(staged):
             staged.rename(model)

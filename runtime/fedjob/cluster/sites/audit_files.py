@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from ...api.limits import AUDIT_ENTRY, AUDIT_FILE
+from ...base.files import is_file
 from ...errors import ConfigError
 from ...telemetry.records import STATUS_FILE, read_status
 from ...trust.audit import AUDIT_FOLDER, ENTRIES_KEY, archives
@@ -54,9 +55,16 @@ def _missing(run: Path) -> Iterator[Finding]:
                 yield Finding(f"site {site.name}", "has no log: it has not joined, or its log was deleted")
 
 
+def _raise_if_failing(error: OSError) -> None:
+    """Raise the error of a folder, unless the folder is gone or closed to this account."""
+    if not isinstance(error, FileNotFoundError | PermissionError):
+        raise error
+
+
 def _below(folder: Path) -> list[Path]:
     """Return the logs of a folder: those in folders named audit, if it has any. Scripts can make links and pipes."""
-    found = sorted(p for p in folder.rglob("*") if p.name.endswith(_SUFFIXES) and p.is_file() and not p.is_symlink())
+    paths = (parent / name for parent, _, names in folder.walk(on_error=_raise_if_failing) for name in names)
+    found = sorted(p for p in paths if p.name.endswith(_SUFFIXES) and is_file(p) and not p.is_symlink())
     own = [p for p in found if AUDIT_FOLDER in p.relative_to(folder).parts]
     if not own and _is_run(folder):
         raise ConfigError(

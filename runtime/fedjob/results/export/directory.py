@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from ...base.files import sync_file
+from ...base.files import exists, sync_file
 from ...errors import ConfigError
 from ...telemetry.records import LINEAGE_FILE
 from ...transport.objects.tokenizer_files import list_names
@@ -58,7 +58,7 @@ def _find_missing(directory: Path, files: Mapping[str, Path | bytes]) -> dict[st
 def _refuse_other_model(directory: Path, files: Mapping[str, Path | bytes]) -> None:
     """Raise ConfigError for a file that `from_pretrained` would combine with those of the export."""
     for name in ("config.json", "adapter_config.json", *list_names(directory)):
-        if name not in files and (directory / name).exists():
+        if name not in files and exists(directory / name):
             raise ConfigError(f"{directory / name} belongs to another model; export to another directory")
 
 

@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 
 from ...api.result import Absence
-from ...base.files import recycle
+from ...base.files import list_matches, recycle
 from ...base.text.absences import grouped
 from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
@@ -67,7 +67,7 @@ class InFlight:
 
     def folders(self) -> dict[int, Path]:
         """Return the folders of the rounds on disk that may have sites in flight."""
-        found = (path.parent for path in self._folders.root.glob(f"round-*/{_MODEL_FILE}"))
+        found = (path.parent for path in list_matches(self._folders.root, f"round-*/{_MODEL_FILE}"))
         return {round_number(folder): folder for folder in found}
 
     def fill(self, ranked: Sequence[str], task: Message, in_flight: Mapping[str, int], rule: Buffering) -> Buffer:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from ...base.files import reclaim, recycle
+from ...base.files import list_matches, reclaim, recycle
 from ...errors import JobFailed
 from ...telemetry.conditions import Conditions
 from ...transport.objects import disk_space
@@ -54,7 +54,7 @@ class RoundFolders:
 
     def list_folders(self) -> list[Path]:
         """Return the folders of all rounds on disk, in order, including those that an earlier process has left."""
-        return sorted(self.root.glob("round-*"))
+        return sorted(list_matches(self.root, "round-*"))
 
     def archive_rounds(self, staying: frozenset[int]) -> None:
         """Close all rounds except the staying ones: keep the last journal, and recycle the other files."""

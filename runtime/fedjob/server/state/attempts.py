@@ -18,7 +18,7 @@ from ...api import FederatedJob, JobSpec
 from ...api.config import ServerConfig
 from ...api.defects import explain, is_accepted
 from ...api.v1alpha1.defects import KINDS
-from ...base.files import atomic_write, remove_temporary
+from ...base.files import atomic_write, exists, list_matches, remove_temporary
 from ...base.text.formatting import round_text
 from ...errors import JobFailed, StateError
 from ...jobfile.changes import Change, Repeats, changes, explain_refusals, repeated
@@ -118,7 +118,7 @@ def begin(config: ServerConfig, scripts: str = "") -> None:
 def _choose_repeats_without_record(config: ServerConfig, *, failed: bool) -> Repeats:
     """Return what runs again after an unknown attempt, since which anything may have changed."""
     is_resumed = failed or config.continued_after
-    if not (is_resumed and (config.state / _CHECKPOINT).exists()):
+    if not (is_resumed and exists(config.state / _CHECKPOINT)):
         return ""
     return "OpenRound" if config.job.spec.workflow.traits.has_model else "AllRounds"
 
@@ -135,7 +135,7 @@ def _is_open_round_unusable(config: ServerConfig, last: Attempt | None, scripts:
 
 def _require_same_protections(config: ServerConfig, last: Attempt) -> None:
     """Raise JobFailed if a job that has completed rounds resumes with a weaker protection, and does not accept that."""
-    if not (config.run / HISTORY_FILE).exists():
+    if not exists(config.run / HISTORY_FILE):
         return
     spec = config.job.spec
     weakenings = attempt_settings.find_weakenings(last.job.spec, spec)
@@ -148,7 +148,7 @@ def _require_replaceable_updates(config: ServerConfig, last: Attempt) -> None:
     spec = config.job.spec
     if last.defect not in _DEFECTS_OF_UPDATES or _tolerates_defect(last, spec):
         return
-    folders = sorted(config.state.glob("round-*"))
+    folders = sorted(list_matches(config.state, "round-*"))
     records = _read_last_journal(folders)
     if spec.privacy.differential is not None and _has_asked(records, TRAIN.name):
         why = "sites send the same noised updates again, because new ones would cost epsilon"
@@ -204,7 +204,7 @@ def _privacy_before(attempt: Attempt) -> attempt_settings.Settings:
 
 def _privacy_until_now(config: ServerConfig, last: Attempt | None) -> attempt_settings.Settings:
     """Return the privacy settings of all rounds that have begun. The server has seen results of an open round too."""
-    has_begun = (config.run / HISTORY_FILE).exists() or any(config.state.glob("round-*"))
+    has_begun = exists(config.run / HISTORY_FILE) or any(list_matches(config.state, "round-*"))
     if last is None:
         return attempt_settings.UNKNOWN if has_begun else {}
     if not has_begun:
@@ -252,7 +252,7 @@ def has_masked_sums(state: Path, spec: JobSpec) -> bool:
     """Return whether a site has answered more than the roll call in the open round of a masked job without a model."""
     if spec.workflow.traits.has_model or not spec.privacy.masks:
         return False
-    records = _read_last_journal(sorted(state.glob("round-*")))
+    records = _read_last_journal(sorted(list_matches(state, "round-*")))
     answered_kinds = {record["ask"][0] for record in records if record["event"] == "accepted"}
     return len(answered_kinds) > 1
 
@@ -265,7 +265,7 @@ def _read_last_journal(folders: list[Path]) -> list[dict[str, Any]]:
 
 
 def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
-    folders = sorted(config.state.glob("round-*"))
+    folders = sorted(list_matches(config.state, "round-*"))
     if what == "LastTask" or (config.job.spec.privacy.masks and _is_being_opened(config, folders, last)):
         for folder in folders:
             with contextlib.suppress(StateError), contextlib.closing(Journal(folder)) as journal:
@@ -276,11 +276,11 @@ def _repeat(config: ServerConfig, what: Repeats, last: Attempt | None) -> None:
         shutil.rmtree(folder)
     if what == "AllRounds":
         for result in (config.run / STATISTICS_FILE, config.run / TABLES_FILE):
-            if result.exists():
+            if exists(result):
                 result.rename(result.with_stem(f"{result.stem}-attempt-{config.attempt - 1}"))
         others = (config.state / WARNINGS_FILE, config.run / HISTORY_FILE, config.run / STATUS_FILE)
         derived = (config.run / name for name in DERIVED_FILES)
-        for path in (*derived, *(config.state / _CHECKPOINT).glob("*"), *others):
+        for path in (*derived, *list_matches(config.state / _CHECKPOINT, "*"), *others):
             path.unlink(missing_ok=True)
 
 

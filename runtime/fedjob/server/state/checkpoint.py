@@ -23,7 +23,7 @@ from typing import Any
 
 from blake3 import blake3
 
-from ...base.files import atomic_write, make_folder, recycle, sync_file, sync_folder
+from ...base.files import atomic_write, exists, make_folder, recycle, sync_file, sync_folder
 from ...base.text.formatting import version_text
 from ...errors import StateError
 from ...transport.objects import disk_space
@@ -63,7 +63,7 @@ def save(
         else:
             plain[name] = value
     first()
-    known = (folder / _DURABLE).exists()
+    known = exists(folder / _DURABLE)
     if not known:  # a power cut would leave no state to fall back to
         _force(folder, [tree["file"] for tree in trees.values()], also)
     version = _version_of(type(state))
@@ -209,7 +209,7 @@ class BackgroundSync:
                     self._changed.wait_for(lambda: self._due, _RETRY_SECONDS if was_full else None)
                     self._due, over = False, self._over
                     self._syncing = (self._folder / _NEWEST).read_bytes()
-                _sync(self._folder, self._syncing, [path for path in self._also if path.exists()])
+                _sync(self._folder, self._syncing, [path for path in self._also if exists(path)])
                 with self._removing:
                     _remove_others(self._folder, self._syncing, self._recycled)
                 was_full = False
@@ -235,15 +235,15 @@ def load(
     and OSError if a file cannot be written.
     """
     newest, durable = folder / _NEWEST, folder / _DURABLE
-    if not newest.exists() and not durable.exists():
+    if not exists(newest) and not exists(durable):
         return None
     try:
         found = _load(newest, kind, upgrade)
-        if known(found[0]) or not durable.exists():
+        if known(found[0]) or not exists(durable):
             return found
         why = "the history does not have its rounds"
     except StateError as e:
-        if not durable.exists():
+        if not exists(durable):
             raise
         why = str(e)
     log.warning("the newest checkpoint is damaged: %s; falling back to the last one synced to disk", why)

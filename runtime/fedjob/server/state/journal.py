@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ...api.limits import INLINE_SUMS_BYTES
-from ...base.files import sync_descriptor, sync_file, sync_folder, take_recycled, write_at
+from ...base.files import exists, sync_descriptor, sync_file, sync_folder, take_recycled, write_at
 from ...base.text.formatting import version_text
 from ...errors import StateError
 
@@ -156,7 +156,7 @@ def accepted_in(records: Iterable[Mapping[str, Any]]) -> frozenset[tuple[str | i
 
 def _read(path: Path) -> tuple[list[dict[str, Any]], int]:
     """Return the valid records and how many bytes they take."""
-    lines = path.read_bytes().split(b"\n") if path.exists() else [b""]
+    lines = path.read_bytes().split(b"\n") if exists(path) else [b""]
     records: list[dict[str, Any]] = []
     good = 0
     for i, line in enumerate(lines):

@@ -10,7 +10,7 @@ import hashlib
 import json
 from pathlib import Path
 
-from ...base.files import atomic_write
+from ...base.files import atomic_write, exists, list_matches
 
 _DIVERGED_FILE = "diverged"
 
@@ -19,7 +19,7 @@ def record(folder: Path, name: str, content: object) -> bool:
     """Record a task in its round's folder; return False if an earlier process has sent another. Raises OSError."""
     digest = hashlib.sha256(json.dumps(content, sort_keys=True).encode()).digest()
     path = folder / f"task.{name}.sent"
-    earlier = path.read_bytes() if path.exists() else b""
+    earlier = path.read_bytes() if exists(path) else b""
     if not any(earlier):  # a power cut may leave the file empty, or fill it with zeros
         atomic_write(path, digest, durable=False)
     elif earlier != digest:
@@ -30,4 +30,4 @@ def record(folder: Path, name: str, content: object) -> bool:
 
 def have_diverged(state: Path) -> bool:
     """Return whether the open round must start again, because `record` has found another task."""
-    return any(state.glob(f"round-*/{_DIVERGED_FILE}"))
+    return any(list_matches(state, f"round-*/{_DIVERGED_FILE}"))

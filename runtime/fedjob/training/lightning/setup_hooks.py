@@ -15,7 +15,7 @@ from typing import Any
 
 import torch
 
-from ...base.files import atomic_writer
+from ...base.files import atomic_writer, exists
 from .. import random_state
 from ..patches import Patches, nothing
 from .classes import overrides
@@ -49,7 +49,7 @@ class SetupHooks:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        self._random: dict[str, Any] = torch.load(file, map_location="cpu", weights_only=True) if file.exists() else {}
+        self._random: dict[str, Any] = torch.load(file, map_location="cpu", weights_only=True) if exists(file) else {}
         self._owners: dict[str, _Owner] = {}
 
     def steer(self, trainer: Any, until_set_up: Patches, until_end: Patches) -> list[Any]:

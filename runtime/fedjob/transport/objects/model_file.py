@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from ...api.limits import DESCRIPTION_TEXT
+from ...base.files import is_dir, is_file
 from ...errors import CodecError, ConfigError
 from ...model.description import read_description
 from ...tensors import precision
@@ -38,9 +39,9 @@ _SNIFFED_BYTES = 1024
 
 def located(path: Path) -> Path:
     """Return a model's file: `path` itself, or the adapter in that folder. Raises ConfigError and OSError."""
-    if path.is_dir():
+    if is_dir(path):
         path /= WEIGHTS_FILE
-    if not path.is_file():
+    if not is_file(path):
         shards = path.with_name(f"{path.name}.index.json").is_file()
         raise ConfigError(f"no such file: {path}" + (f"; {_SHARDS}" if shards else ""))
     # In the cache of Hugging Face, an adapter is a link to a file with another name and no configuration beside it.
@@ -80,7 +81,7 @@ def _kind(start: bytes) -> str:
 def adapter_config(path: Path) -> bytes:
     """Return the configuration beside an adapter that PEFT has saved, else b"". Raises ConfigError and OSError."""
     beside = path.with_name(CONFIG_FILE)
-    if path.name != WEIGHTS_FILE or not beside.is_file():
+    if path.name != WEIGHTS_FILE or not is_file(beside):
         return b""
     with beside.open("rb") as file:
         text = file.read(DESCRIPTION_TEXT.value + 1)

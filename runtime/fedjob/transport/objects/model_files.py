@@ -9,7 +9,7 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from ...base.files import make_folder, sync_file, sync_folder
+from ...base.files import exists, make_folder, sync_file, sync_folder
 from ...telemetry.records import BEST_FILE, LINEAGE_FILE
 from ...telemetry.site_record import MODEL_FILE
 from .adapter_files import CONFIG_FILE, WEIGHTS_FILE, write_adapter
@@ -56,7 +56,7 @@ def find(path: Path) -> Path:
         return path
     model, best = path / MODEL_FILE, path / BEST_FILE
     # Some stored MLflow exports have only this name. In a run's folder, it is no substitute for the final model.
-    is_export_of_best = not model.exists() and best.exists() and (path / LINEAGE_FILE).exists()
+    is_export_of_best = not exists(model) and best.exists() and (path / LINEAGE_FILE).exists()
     return best if is_export_of_best else model
 
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from ....api.accounting import epsilon
 from ....api.config import SiteConfig
-from ....base.files import atomic_write, sync_file, sync_folder
+from ....base.files import atomic_write, exists, sync_file, sync_folder
 from ....client.messages import model_digest
 from ....client.outbound import kept_state
 from ....client.outbound.folder_lock import LOCK, locked
@@ -56,7 +56,7 @@ class NoisedUpdates:
     @property
     def is_untouched(self) -> bool:
         """Whether the script has had no task, as far as this process and the record know."""
-        return not (self._received or (self._folder / RECORD).exists() or self._is_unadopted())
+        return not (self._received or exists(self._folder / RECORD) or self._is_unadopted())
 
     def frozen(self, task: wire.Task) -> tuple[str, TensorFile] | None:
         """Return the header and the update that the site has made for a task's round and model, if any.
@@ -141,15 +141,15 @@ class NoisedUpdates:
 
     def _is_unadopted(self) -> bool:
         path = self._own / RECORD
-        return self._own != self._folder and path.exists() and path.read_bytes() != _MOVED
+        return self._own != self._folder and exists(path) and path.read_bytes() != _MOVED
 
     def _adopt(self) -> None:
         """Add the record that a client without the privacy folder has left beside its state. Raises StateError."""
         path = self._own / RECORD
-        if self._own == self._folder or (path.exists() and not self._is_unadopted()):
+        if self._own == self._folder or (exists(path) and not self._is_unadopted()):
             return
         with locked(self._own):
-            if path.exists():
+            if exists(path):
                 earlier = _read(path)
                 if last := earlier.frozen:
                     with contextlib.suppress(StateError):  # then the site trains again, and counts that

@@ -8,7 +8,7 @@ import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
-from ....base.files import atomic_write, make_folder
+from ....base.files import atomic_write, exists, make_folder
 from ....client.outbound.folder_lock import locked
 from ....errors import StateError
 from ....tensors.dtypes import FLOATS
@@ -122,14 +122,14 @@ class FrozenUpdates:
 
     def adopt(self, job: str) -> None:
         """Share the roster that a client without the shared folder has opened. Raises as `may_open` does."""
-        if self._shared != self._folder and (self._folder / _OPENED).exists():
+        if self._shared != self._folder and exists(self._folder / _OPENED):
             with locked(self._shared):
                 if found := [each for each in self._opened() if each.job == job]:
                     atomic_write(self._shared / _OPENED, to_json(max(found, key=lambda each: each.round)))
 
     def _opened(self) -> list[_Opened]:
         paths = dict.fromkeys(folder / _OPENED for folder in (self._shared, self._folder))
-        return [read(_Opened, path.read_bytes()) for path in paths if path.exists()]
+        return [read(_Opened, path.read_bytes()) for path in paths if exists(path)]
 
     def _path(self, number: int, name: str) -> Path:
         return self._folder / f"update-{number}-{name}.safetensors"

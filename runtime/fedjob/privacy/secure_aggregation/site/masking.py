@@ -14,6 +14,7 @@ from typing import NoReturn, override
 from ....api.config import SiteConfig
 from ....api.endings import EVALUATE_ONLY_HINT
 from ....base.failure import Failure
+from ....base.files import exists
 from ....client.layer import Layer, Offer
 from ....client.messages import Result, base_path, declined, open_base
 from ....client.outbound import withheld
@@ -93,7 +94,7 @@ class Masker(Layer):
     @override
     def restrict_offer(self, offer: Offer) -> Offer:
         """Offer no model once the site has trained: a restarted script may offer its own checkpoint, unmasked."""
-        has_trained = (self._config.work / _FOLDER).exists()
+        has_trained = exists(self._config.work / _FOLDER)
         return replace(offer, model=None) if has_trained else offer
 
     @override

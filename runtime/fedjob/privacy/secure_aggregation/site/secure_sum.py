@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import NoReturn
 
 from ....api.config import SiteConfig
-from ....base.files import atomic_write
+from ....base.files import atomic_write, exists
 from ....client.outbound.folder_lock import locked
 from ....client.peers.keyring import Keyring
 from ....errors import PeerFailed
@@ -128,7 +128,7 @@ class SumMasker:
     def _read(self) -> _Record:
         """Return the record of this job, or an empty one. Raises OSError, and ValueError if it is damaged."""
         path = self._folder / _RECORD
-        if path.exists() and (record := read(_Record, path.read_bytes())).job == self._config.uid:
+        if exists(path) and (record := read(_Record, path.read_bytes())).job == self._config.uid:
             return record
         return _Record(self._config.uid, data="", round=0, sums={})
 
