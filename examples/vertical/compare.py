@@ -3,11 +3,10 @@
 import argparse
 import json
 import sys
-import time
 from pathlib import Path
 
 import data
-import private_set_intersection.python as psi
+import psi_library
 from safetensors.numpy import load_file
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
@@ -30,7 +29,8 @@ def main(run, folder):
             sys.exit(f"the {party}'s intersection differs from that of the files in {folder}")
         job_seconds += record["cpu_seconds"]
     print(f"both parties have the exact intersection, in the same order: {len(pooled)} IDs")
-    library_seconds = time_library(bank.index.tolist(), bureau.index.tolist())
+    with psi_library.started() as psi:
+        library_seconds = psi("time_intersection", bank.index.tolist(), bureau.index.tolist())
     print(f"CPU time of the intersection: {job_seconds:.1f} s in the job, {library_seconds:.1f} s in the library alone")
 
     test = pooled[data.is_test(pooled.index)]
@@ -47,16 +47,6 @@ def main(run, folder):
 
 def features(party):
     return [f"{party}.{name}" for name in data.features(party)]
-
-
-def time_library(client_ids, server_ids):
-    """Return the CPU seconds of the same intersection in one process, without batches or a network."""
-    start = time.process_time()
-    client = psi.client.CreateWithNewKey(reveal_intersection=True)
-    server = psi.server.CreateWithNewKey(reveal_intersection=True)
-    setup = server.CreateSetupMessage(0.0, 0, server_ids, psi.DataStructure.RAW)
-    client.GetIntersection(setup, server.ProcessRequest(client.CreateRequest(client_ids)))
-    return time.process_time() - start
 
 
 def fit_and_score(rows, test, columns):

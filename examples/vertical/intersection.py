@@ -8,7 +8,7 @@ import json
 import random
 
 import numpy as np
-import private_set_intersection.python as psi
+import psi_library
 
 BATCH = 5000  # IDs in a call, so that the bank never waits long for the next one
 MIN_SHARED = 100
@@ -19,17 +19,14 @@ def at_bureau(cut, ids, previous):
     if cut.call(digest(previous)):
         return previous
 
-    server = psi.server.CreateWithNewKey(reveal_intersection=True)
-    # Shuffled, because the bank sees which batch each shared ID is in.
-    for batch in batches(random.SystemRandom().sample(ids, len(ids))):
-        # RAW has no false positives, unlike the library's default. It ignores the first two arguments.
-        setup = server.CreateSetupMessage(0.0, 0, batch, psi.DataStructure.RAW)
-        cut.call(pack(setup))
+    with psi_library.started() as psi:
+        # Shuffled, because the bank sees which batch each shared ID is in.
+        for batch in batches(random.SystemRandom().sample(ids, len(ids))):
+            cut.call(pack(psi("create_setup", batch)))
 
-    request = cut.call(None)
-    while request is not None:
-        response = server.ProcessRequest(psi.Request.FromString(request.tobytes()))
-        request = cut.call(pack(response))
+        request = cut.call(None)
+        while request is not None:
+            request = cut.call(pack(psi("respond", request.tobytes())))
 
     shared = json.loads(cut.call(None).tobytes())
     if not set(shared) <= set(ids):
@@ -45,24 +42,20 @@ def at_bank(calls, ids, previous):
         call.reply(True)
         return previous
 
-    encrypted = []
-    part = call.ask(False)
-    while part is not None:
-        encrypted.extend(psi.ServerSetup.FromString(part.tobytes()).raw.encrypted_elements)
-        part = call.ask(None)
-    setup = psi.ServerSetup(raw={"encrypted_elements": sorted(encrypted)})  # the library relies on the order
+    with psi_library.started() as psi:
+        setups = []
+        part = call.ask(False)
+        while part is not None:
+            setups.append(part.tobytes())
+            part = call.ask(None)
 
-    client = psi.client.CreateWithNewKey(reveal_intersection=True)
-    response = psi.Response()
-    for batch in batches(ids):
-        answer = call.ask(pack(client.CreateRequest(batch)))
-        response.MergeFromString(answer.tobytes())
-    call.ask(None)
+        responses = [call.ask(pack(psi("create_request", batch))).tobytes() for batch in batches(ids)]
+        call.ask(None)
+        shared = sorted(ids[position] for position in psi("intersect", setups, responses))
 
-    shared = sorted(ids[position] for position in client.GetIntersection(setup, response))
     if len(shared) < MIN_SHARED:
         raise ValueError(f'the parties share fewer than {MIN_SHARED} IDs; write "id" the same way in both files')
-    call.reply(np.frombuffer(json.dumps(shared).encode(), np.uint8))
+    call.reply(pack(json.dumps(shared).encode()))
     return shared
 
 
@@ -71,7 +64,7 @@ def batches(ids):
 
 
 def pack(message):
-    return np.frombuffer(message.SerializeToString(), np.uint8)
+    return np.frombuffer(message, np.uint8)
 
 
 def digest(ids):

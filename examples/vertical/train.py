@@ -2,7 +2,6 @@
 
 import json
 import os
-import time
 from pathlib import Path
 
 import data
@@ -63,13 +62,18 @@ def run_bank(calls, rows, received):
 
 def align(intersect, link, ids, previous):
     """Return the shared IDs. Record a new intersection and its cost for compare.py."""
-    start = time.process_time()
+    start = cpu_seconds()
     shared = intersect(link, ids, previous)
     if shared is not previous:
-        record = {"cpu_seconds": time.process_time() - start, "ids": shared}
+        record = {"cpu_seconds": cpu_seconds() - start, "ids": shared}
         output("intersection.json").write_text(json.dumps(record), encoding="utf-8")
         print(f"{len(shared)} of {len(ids)} IDs are shared", flush=True)
     return shared
+
+
+def cpu_seconds():
+    """Return the CPU time of this process and of its children that have ended."""
+    return sum(os.times()[:4])
 
 
 def output(name):

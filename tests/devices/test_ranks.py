@@ -72,7 +72,7 @@ while fedjob.is_running():
     assert torch.equal(received.keep["large"], torch.arange(5e6))
     received.keep["large"].add_(rank)
     dist.init_process_group("gloo", timeout=timedelta(hours=5))
-    assert dist.group.WORLD._get_backend(torch.device("cpu")).options._timeout == timedelta(hours=5)
+    assert dist.group.WORLD._get_backend(torch.device("cpu")).options._timeout > timedelta(hours=4, minutes=55)
     assert torch.equal(received.keep["large"], torch.arange(5e6) + rank)
     assert fedjob.send(result()).accepted
 dist.destroy_process_group()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,6 +19,12 @@ from fedjob.api import Acceptance, Exchange, FedAvg, Privacy
 
 Loop = Callable[[Any, Any, Any], object]  # model, optimizer, loader
 DEVICE = os.environ.get("PRIVATE_TRAINING_DEVICE", "cpu")  # see tests/devices/test_private_training.py
+
+multiprocessing.set_start_method("fork", force=True)  # as at a site
+if DEVICE == "cpu":
+    # The first backward pass starts a thread for each device, and a process with such threads cannot fork for probes.
+    # So it must precede other tests' torch.compile, which feigns a GPU in a build with CUDA.
+    torch.ones((), requires_grad=True).backward()
 
 
 def records(count: int = 40) -> TensorDataset:

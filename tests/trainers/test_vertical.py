@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -24,7 +23,7 @@ from harness.sources import ROOT
 
 EXAMPLE = ROOT / "examples" / "vertical"
 CREDIT = ROOT.parent / "shared" / "data" / "credit.csv.gz"  # without it, the README's figures are not checked
-MODULES = ("compare", "data", "intersection", "leakage", "prepare", "train")
+MODULES = ("compare", "data", "intersection", "leakage", "prepare", "psi_library", "train")
 PARTIES = ("bank", "bureau")
 
 # Runs train.py with small batches. Given FUNCTION and CALL, it dies once, and first puts NEW_FILE in place of its table.
@@ -49,23 +48,13 @@ train.main()
 """
 
 
-@pytest.fixture(scope="module")
-def psi_library(tmp_path_factory):
-    """The library without its pinned protobuf, in a directory of its own."""
-    target = tmp_path_factory.mktemp("psi")
-    [pin] = re.findall(r"^openmined-psi\S+", (EXAMPLE / "requirements.txt").read_text(), re.MULTILINE)
-    environments.uv("pip", "install", "--python", sys.executable, "--no-deps", "--target", target, pin)
-    return target
-
-
 @pytest.fixture
-def example(psi_library, tmp_path, monkeypatch):
+def example(tmp_path, monkeypatch):
     """The modules of a copy of the example, which is the working directory. tables: the parties' files."""
     folder = shutil.copytree(EXAMPLE, tmp_path / "vertical", ignore=shutil.ignore_patterns("runs"))
     monkeypatch.chdir(folder)
-    monkeypatch.syspath_prepend(psi_library)
     monkeypatch.syspath_prepend(folder)
-    monkeypatch.setenv("PYTHONPATH", str(psi_library), prepend=os.pathsep)
+    monkeypatch.setenv("UV_SYSTEM_CERTS", "1")
     monkeypatch.setenv("FEDJOB_DATA", str(tables := tmp_path / "tables"))
     monkeypatch.setenv("FEDJOB_OUTPUT", str(tmp_path))
     for name in MODULES:  # other examples have modules of these names

@@ -61,7 +61,8 @@ def test_a_rare_value_beyond_more_distinct_values_than_bins_gets_the_prediction_
     sites = {site: {"features": x[at::3], "labels": y[at::3]} for at, site in enumerate("abc")}
     _, returned = run(sites, {"bins": 256, "maxDepth": 4, "learningRate": 0.5}, rounds=4)
     settings = {"objective": "binary:logistic", "max_depth": 4, "eta": 0.5, "nthread": 1}
-    pooled = xgboost.train(settings, xgboost.DMatrix(x, y), 4)
+    # Rounded, so that XGBoost has a bin for each value. Otherwise it puts the rare one together with others.
+    pooled = xgboost.train(settings, xgboost.DMatrix(x.round(), y), 4)
     np.testing.assert_allclose(returned["a"].predict(x[:1]), pooled.inplace_predict(x[:1]), atol=1e-4)
 
 

@@ -352,7 +352,7 @@ class Slow:
     def find_spec(self, name, path=None, target=None):
         if name == "fedjob.cli.commands":
             print("loading", flush=True)
-            time.sleep(60)
+            while True: time.sleep(0.05)  # a signal just before a long sleep would wait for its end
 sys.meta_path.insert(0, Slow())
 from fedjob.cli.main import main
 main()
@@ -362,7 +362,7 @@ import sys, time
 from fedjob.cli import commands, main
 def load(*_):
     print("loading", flush=True)
-    time.sleep(60)
+    while True: time.sleep(0.05)
 commands.text_of = load
 sys.argv = ["fedjob", "run", "job.yaml"]
 main.main()

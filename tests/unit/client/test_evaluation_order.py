@@ -1,6 +1,7 @@
 """Metrics that a script computes after its training never pass for those of the global model."""
 
 import copy
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -83,6 +84,14 @@ def evaluate_copy_afterwards(model, make_copy=copy.deepcopy):
     received = make_copy(model)
     evaluate_after(model)
     return evaluate(received)
+
+
+def evaluate_scripted_copy_afterwards(model):
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        scripted = torch.jit.script(
+            torch.nn.Sequential(copy.deepcopy(model[0]), torch.nn.Tanh(), copy.deepcopy(model[1]))
+        )
+    return evaluate_copy_afterwards(model, lambda _: scripted)
 
 
 def evaluate_reloaded_weights(model):
@@ -200,6 +209,7 @@ def test_a_placeholder_for_the_untrained_model_is_no_score_of_the_update():
         evaluate_first_with_gradients,
         report_loss_of_single_step,
         evaluate_copy_afterwards,
+        evaluate_scripted_copy_afterwards,
         evaluate_reloaded_weights,
         evaluate_by_functional_call,
         evaluate_under_vmap,
