@@ -173,7 +173,7 @@ def test_a_party_that_restarts_with_other_rows_is_aligned_again(example, tmp_pat
 @pytest.mark.nightly
 @pytest.mark.timeout(900)
 def test_the_commands_and_figures_of_the_readme(tmp_path):
-    """In a new environment, with the protobuf that the library pins."""
+    """In a new environment, with the example's requirements."""
     python = environments.create(tmp_path / "venv", *environments.requirements(), "-r", EXAMPLE / "requirements.txt")
 
     def call(*arguments):
