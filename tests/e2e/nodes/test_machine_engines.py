@@ -167,9 +167,7 @@ def test_a_machine_joins_a_suspended_job_with_masks(consortium, site, changing_p
     expected = np.zeros(250_000)
     for number in range(rounds):
         trained = HOSPITALS if number < earlier_rounds else (*HOSPITALS, NAME)
-        steps = [
-            np.random.default_rng([number, *name.encode()]).standard_normal(250_000, np.float32) for name in trained
-        ]
+        steps = [np.random.default_rng([number, *name.encode()]).uniform(-2, 2, 250_000) for name in trained]
         expected = 0.9 * expected + np.mean(steps, axis=0)
     np.testing.assert_allclose(model["w"], expected, atol=1e-4)
 

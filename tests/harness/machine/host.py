@@ -141,7 +141,7 @@ class Host:
         """Return the command that runs a program on the machine, by default under the account."""
         user = [] if root else ["setpriv", f"--reuid={UID}", f"--regid={UID}", "--init-groups"]
         apptainer = filter(None, [os.environ.get(APPTAINER)])
-        first = "/usr/bin" if self.system else str(Path(sys.executable).parent)
+        first = "/usr/local/bin:/usr/bin" if self.system else str(Path(sys.executable).parent)
         programs = [first, *self.programs, *apptainer, _SYSTEM_PATH]
         variables = {
             "HOME": "/" if root else str(self.home),

@@ -15,7 +15,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from fedjob.api.config import Report
-from fedjob.server.hub_reporter import push
 from fedjob.telemetry.records import JobRef, Progress, Status
 from fedjob.trust.security import certificates
 from fedjob.trust.security.certificates import Credentials
@@ -24,6 +23,7 @@ from fedjob_operator import names
 from fedjob_operator.ca import pki
 from fedjob_operator.names import CLIENT, SERVER
 from harness.kubernetes.kube import until
+from harness.pushing import push
 
 from .conftest import free_lease
 

@@ -13,11 +13,12 @@ import pytest
 
 from fedjob.api.config import Report
 from fedjob.server import hub_reporter
-from fedjob.server.hub_reporter import HubReply, push
+from fedjob.server.hub_reporter import HubReply
 from fedjob.telemetry.records import JobRef, Progress, SiteStatus, Status
 from fedjob_operator import names
 from fedjob_operator.hub_api.progress import MAX_BYTES
 from fedjob_operator.names import CLIENT, SERVER
+from harness.pushing import push
 
 pytestmark = pytest.mark.security
 

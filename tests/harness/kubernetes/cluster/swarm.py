@@ -54,7 +54,7 @@ while (model := fedjob.receive()) is not None:
     if "--hold-first" in sys.argv and place == 0:
         hold()
     w, chance = model.params["w"], np.random.default_rng([model.current_round, place])
-    w = np.float32(0.9) * w + (noise := chance.standard_normal(w.size, np.float32))
+    w = np.float32(0.9) * w + (noise := chance.uniform(-2, 2, w.size).astype(np.float32))
     w[:{_MARK}] = w[-{_MARK}:] = noise[:{_MARK}]
     fedjob.send(fedjob.FLModel(params={{"w": w}}, meta={{"num_examples": 10 + place}}))
 """
@@ -129,7 +129,7 @@ class Search:
 
 
 _MARKS = {
-    (number, place): np.random.default_rng([number, place]).standard_normal(_MARK, np.float32).tobytes()
+    (number, place): np.random.default_rng([number, place]).uniform(-2, 2, _MARK).astype(np.float32).tobytes()
     for number in range(ROUNDS)
     for place in range(len(HOSPITALS))
 }

@@ -29,12 +29,13 @@ while fedjob.is_running():
     number = model.current_round
     assert number is not None
     print(f"training round {number}", flush=True)  # noqa: T201
+    # Uniform numbers are the same on the host and in an image. Normal ones depend on the C library's logarithm.
     chance = np.random.default_rng([number, *site.encode()])
     time.sleep(float(os.environ["ROUND_SECONDS"]))  # stands for training
     while held(number):
         time.sleep(0.05)
     params = {
-        "w": np.float32(0.9) * model.params["w"] + chance.standard_normal(250_000, np.float32),
+        "w": np.float32(0.9) * model.params["w"] + chance.uniform(-2, 2, 250_000).astype(np.float32),
         "steps": model.params["steps"] + 1,
     }
     keep = None
