@@ -210,7 +210,8 @@ def _without(given: Mapping[str, Any], key: str) -> dict[str, Any]:
 
 
 def _document(source: Source, image: str | None = None) -> dict[str, Any]:
-    document: dict[str, Any] = source.job.model_dump(mode="json", by_alias=True, exclude_unset=True)
+    # The API server rejects null, which means the same as an absent field.
+    document: dict[str, Any] = source.job.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
     if source.code:
         trainer = document["spec"]["trainer"]
         trainer["files"] = {**(trainer.get("files") or {}), **source.code}
