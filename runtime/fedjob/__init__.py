@@ -17,6 +17,9 @@ With a trainer of Lightning or Hugging Face, `fedjob.patch(trainer)` replaces al
 Importing this package loads no heavy dependency.
 """
 
+# So that `inspect.signature` works, although only type checkers import some of the types.
+from __future__ import annotations
+
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal
