@@ -16,8 +16,8 @@ import torch
 from torch.utils.data import DataLoader, IterableDataset
 
 from .. import random_state
+from ..examples import length
 from ..patches import Patches, nothing
-from .examples import length
 
 
 @dataclass

@@ -8,13 +8,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...model import FLModel
+from .. import examples
 from ..exchange import ModelExchange
 from ..legacy import upgrade_lightning_state
 from ..optimizer_state import Optimization
 from ..patches import Patches, nothing
 from ..swapped_weights import SwapWatch
 from ..unsent import UnsentTensors
-from . import callbacks, examples, switches
+from . import callbacks, switches
 from .classes import is_a, overrides, package_of
 from .data_order import DataOrder, OpenData
 

@@ -20,12 +20,12 @@ from ..exchange import ModelExchange
 from ..patches import Patches, nothing, overridden
 from ..repeated_metrics import add_metrics
 from ..shards import ShardedExchange
+from ..snapshot import Snapshot
 from . import callbacks, switches
 from .classes import is_a, package_of
-from .examples import EvaluatedRows
+from .evaluated_rows import EvaluatedRows
 from .round import Left, Length, Round, write_counters
 from .setup_hooks import SetupHooks
-from .snapshot import Snapshot
 
 log = logging.getLogger("fedjob")
 _NO_STEP = "fit() took no step: the training data is empty, a limit is 0, or training_step skipped every batch"

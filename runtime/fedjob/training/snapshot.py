@@ -7,8 +7,8 @@ from typing import Any
 
 import torch
 
-from .. import weights
-from ..held_tensors import local
+from . import weights
+from .held_tensors import local
 
 
 class Snapshot:
