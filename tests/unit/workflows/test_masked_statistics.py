@@ -1,6 +1,7 @@
 """Statistics under masks equal pandas on the pooled rows, and a site answers only what its job has."""
 
 import contextlib
+import json
 import statistics
 from dataclasses import replace
 
@@ -15,7 +16,7 @@ from fedjob.tabular.statistics import server
 from fedjob.tabular.statistics.masked import ranks
 from fedjob.tabular.statistics.masked.requests import Request
 from fedjob.tabular.statistics.site import Summarizer
-from fedjob.tabular.statistics.site_tables import select_site_tables
+from fedjob.tabular.statistics.site_tables import render_pooled_results, select_site_tables
 from fedjob.tabular.sums.cohort import Cohort, Query
 from fedjob.tabular.sums.member import Member, serve
 from fedjob.tabular.sums.tasks import SUM
@@ -90,6 +91,42 @@ def test_pooled_moments_are_withheld(columns, reason):
     found = describe(*columns)
     assert found.overall is None
     assert {each.reason for each in found.left_out} == {reason}
+
+
+@pytest.mark.integration
+def test_a_quantile_that_enough_rows_share_is_published_even_without_the_moments():
+    levels = [0.02, 0.1, 0.5, 0.98]
+    columns = {
+        "nearly constant": [1.0, 2.5, *[5.0] * 28],
+        "tied": [*[1.0] * 10, *range(2, 22)],
+        "one short": [*[1.0] * 9, *range(2, 23)],
+        "dominated": [*range(29), 1e9],
+        "small": [*[1.0] * 9, *[2.0] * 9],
+    }
+    options = {"features": [{"name": name} for name in columns], "quantiles": levels}
+    sites = {site: {name: values[at::3] for name, values in columns.items()} for at, site in enumerate("abc")}
+    result = run(options, sites, rounds=2, accept=SITES_MAY_DIFFER)
+    found = json.loads(render_pooled_results(result.history, list(sites))["statistics.json"])
+    assert {name: list(each["histogram"]["quantiles"].values()) for name, each in found.items()} == {
+        "nearly constant": [None, 5, 5, 5],
+        "tied": [1, 1, 6.5, None],
+        "one short": [None, None, 7.5, None],
+        "dominated": [None, None, 14.5, None],
+        "small": [None] * 4,
+    }
+    assert [name for name, each in found.items() if each["overall"]] == ["tied", "one short"]
+
+
+def test_the_server_does_not_narrow_down_a_value_that_too_few_rows_share():
+    keys = ranks.sort_keys(np.array([1.2345678, *[5.0] * 29]))
+    asked = []
+
+    def count(level, prefixes):
+        asked.append(len(prefixes[0]))
+        return [ranks.count_parts(keys, level, prefix) for prefix in prefixes[0]]
+
+    assert ranks.find_shared_quantiles(count, [30], [{0.01: 10}]) == [{}]
+    assert asked == [1] * ranks.LEVELS  # the intervals around 5 alone
 
 
 def test_two_sites_with_rows_are_too_few():

@@ -7,7 +7,7 @@ intervals that hold a neighbour of a quantile are divided.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -26,13 +26,19 @@ Count = Callable[[int, tuple[tuple[int, ...], ...]], Block]
 
 @dataclass
 class _Search:
-    """rank: of the wanted value among those in the interval, from 0."""
+    """rank: of the wanted value among those in the interval, from 0.
+
+    min_rows: that must share the value. Once the interval has fewer, the search is abandoned.
+    """
 
     rank: int
+    min_rows: int
     prefix: int = 0
+    is_abandoned: bool = False
 
     def narrow(self, counts: Block) -> None:
         part = int(np.searchsorted(counts.cumsum(), self.rank, "right"))
+        self.is_abandoned = bool(counts[part : part + 1].sum() < self.min_rows)
         self.rank -= int(counts[:part].sum())
         self.prefix = self.prefix * PARTS + part
 
@@ -65,21 +71,51 @@ def count_parts(keys: Block, level: int, prefix: int) -> Block:
 
 def find_quantiles(count: Count, sizes: Sequence[int], wanted: Sequence[Sequence[float]]) -> list[list[float]]:
     """Return the wanted quantiles of each sample, interpolated as in pandas and R. sizes: numbers of values."""
-    positions = [[(size - 1) * q for q in own] for size, own in zip(sizes, wanted, strict=True)]
-    searches = [{rank: _Search(rank) for at in own for rank in (math.floor(at), math.ceil(at))} for own in positions]
-    for level in range(LEVELS if any(wanted) else 0):
-        prefixes = tuple(tuple(sorted({search.prefix for search in own.values()})) for own in searches)
+    found = find_shared_quantiles(count, sizes, [dict.fromkeys(own, 0) for own in wanted])
+    return [[values[level] for level in own] for values, own in zip(found, wanted, strict=True)]
+
+
+def find_shared_quantiles(
+    count: Count, sizes: Sequence[int], wanted: Sequence[Mapping[float, int]]
+) -> list[dict[float, float]]:
+    """Return the quantiles of each sample by level, without those next to a value that too few rows share.
+
+    wanted: for each sample and level, the fewest rows that must share each neighbour of the quantile.
+    """
+    searches = [_start_searches(size, own) for size, own in zip(sizes, wanted, strict=True)]
+    for level in range(LEVELS):
+        running = [[search for search in own.values() if not search.is_abandoned] for own in searches]
+        if not any(running):
+            break
+        prefixes = tuple(tuple(sorted({search.prefix for search in own})) for own in running)
         counted = iter(count(level, prefixes))
-        for own, asked in zip(searches, prefixes, strict=True):
+        for own, asked in zip(running, prefixes, strict=True):
             counts = {prefix: next(counted) for prefix in asked}
-            for search in own.values():
+            for search in own:
                 search.narrow(counts[search.prefix])
-    return [[_interpolate(found, at) for at in own] for found, own in zip(searches, positions, strict=True)]
+    return [_interpolate(*each) for each in zip(searches, sizes, wanted, strict=True)]
 
 
-def _interpolate(found: dict[int, _Search], position: float) -> float:
-    neighbours = [_read_key(found[rank].prefix) for rank in (math.floor(position), math.ceil(position))]
-    return float(np.quantile(neighbours, position % 1))
+def _start_searches(size: int, wanted: Mapping[float, int]) -> dict[tuple[int, int], _Search]:
+    keys = [(rank, min_rows) for level, min_rows in wanted.items() for rank in _find_neighbours(size, level)]
+    return {key: _Search(*key) for key in keys}
+
+
+def _find_neighbours(size: int, level: float) -> tuple[int, int]:
+    position = (size - 1) * level
+    return math.floor(position), math.ceil(position)
+
+
+def _interpolate(
+    searches: Mapping[tuple[int, int], _Search], size: int, wanted: Mapping[float, int]
+) -> dict[float, float]:
+    found = {}
+    for level, min_rows in wanted.items():
+        neighbours = [searches[rank, min_rows] for rank in _find_neighbours(size, level)]
+        if not any(each.is_abandoned for each in neighbours):
+            values = [_read_key(each.prefix) for each in neighbours]
+            found[level] = float(np.quantile(values, (size - 1) * level % 1))
+    return found
 
 
 def _read_key(key: int) -> float:

@@ -15,7 +15,7 @@ from ....tensors.tree import Block
 from .. import histograms, missing, summaries
 from ..table_one import suppression
 from ..table_one.suppression import Entry
-from . import cross_table
+from . import cross_table, ranks
 from .totals import FeatureTotals, Totals
 
 _WITHHELD: Final = {
@@ -65,6 +65,20 @@ def add_histogram(
     row, remarks = summaries.summarize_tally(tally, feature.unit, options.min_count)
     total = missing.protect_count([(int(sum(row)), _count_public_rows(totals, options))], options.min_count)
     return replace(feature, histogram=histograms.pool([(row, remarks)], total, ends, options, ()))
+
+
+def select_quantiles(feature: FeatureStatistics, own: FeatureTotals, options: StatisticsOptions) -> dict[float, int]:
+    """Return the levels to look for, each with the fewest rows that must share the values next to it.
+
+    A value that `minCount` rows share describes no small group, even near an extreme or in a nearly constant column.
+    """
+    if any(each.reason != summaries.RARE for each in feature.left_out):
+        return {}
+    shared = dict.fromkeys(options.quantiles, options.min_count)
+    if own.is_small(range(len(own.cells)), options.min_count):
+        return shared
+    # A dominant value withholds the moments, but moves none of these quantiles.
+    return shared | dict.fromkeys(ranks.select_quantiles(options, int(own.cells[:, 1].sum())), 0)
 
 
 def list_columns(totals: Totals, options: StatisticsOptions) -> list[dict[str, Any]]:

@@ -112,17 +112,16 @@ def _add_quartiles(cohort: Cohort, columns: Sequence[dict[str, Any]], options: S
 def _add_quantiles(
     cohort: Cohort, features: Sequence[FeatureStatistics], pooled: totals.Totals, options: StatisticsOptions
 ) -> list[FeatureStatistics]:
-    """Return the features with exact quantiles, except those whose moments are withheld."""
+    """Return the features with the exact quantiles that may be published."""
     numeric = [own for feature, own in zip(options.features, pooled.features, strict=True) if not feature.categories]
-    sizes = [int(own.cells[:, 1].sum()) if each.overall else 0 for each, own in zip(features, numeric, strict=True)]
-    wanted = [ranks.select_quantiles(options, size) for size in sizes]
-    found = ranks.find_quantiles(partial(_count_ranks, cohort), sizes, wanted)
+    sizes = [int(own.cells[:, 1].sum()) for own in numeric]
+    wanted = [release.select_quantiles(*pair, options) for pair in zip(features, numeric, strict=True)]
+    found = ranks.find_shared_quantiles(partial(_count_ranks, cohort), sizes, wanted)
 
     completed = []
-    for feature, levels, values in zip(features, wanted, found, strict=True):
+    for feature, values in zip(features, found, strict=True):
         assert feature.histogram is not None
-        histogram = quantiles.override(feature.histogram, dict(zip(levels, values, strict=True)))
-        completed.append(replace(feature, histogram=histogram))
+        completed.append(replace(feature, histogram=quantiles.override(feature.histogram, values)))
     return completed
 
 

@@ -56,18 +56,30 @@ class FeatureTotals:
         count = int(self.cells[list(groups), 1].sum())
         if not count:
             return [0, 0, 0]
-        first, second, sketch = np.split(self.moments[list(groups)].sum(axis=0), [_DIGITS, 2 * _DIGITS])
-        third, fourth = np.split(self.powers[list(groups)].sum(axis=0), 2)
-        sums = [Fraction(count), *map(_read_sum, (first, second, third, fourth), (1, 2, 3, 4), strict=True)]
+        if self.is_small(groups, min_count):
+            return None
+        sums = self._add_powers(groups)
         mean = sums[1] / count
         squares = _shift(sums[:3], -mean)
-        most_equal = sketch.reshape(_HASHES, _BUCKETS).max(axis=1).min()
-        differing = max(count - most_equal, 1) if squares else 0
-        if is_small_group(count, differing, min_count):
-            return None
         if squares and is_dominated(count, _bound_largest_share(_shift(sums, -mean), squares)):
             return None
         return [count, float(mean), float(squares)]
+
+    def is_small(self, groups: Sequence[int], min_count: int) -> bool:
+        """Return whether these groups together have too few values, or too few that differ from the rest."""
+        sums = self._add_powers(groups)
+        count = int(sums[0])
+        is_constant = count * sums[2] == sums[1] ** 2
+        sketch = self.moments[list(groups), 2 * _DIGITS :].sum(axis=0)
+        most_equal = sketch.reshape(_HASHES, _BUCKETS).max(axis=1).min()
+        return is_small_group(count, 0 if is_constant else max(count - most_equal, 1), min_count)
+
+    def _add_powers(self, groups: Sequence[int]) -> list[Fraction]:
+        """Return Σx⁰ to Σx⁴ of these groups together."""
+        count = int(self.cells[list(groups), 1].sum())
+        first, second = np.split(self.moments[list(groups), : 2 * _DIGITS].sum(axis=0), 2)
+        third, fourth = np.split(self.powers[list(groups)].sum(axis=0), 2)
+        return [Fraction(count), *map(_read_sum, (first, second, third, fourth), (1, 2, 3, 4), strict=True)]
 
 
 @dataclass(frozen=True)
