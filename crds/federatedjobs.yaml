@@ -406,9 +406,25 @@ spec:
                               description: 'Statistics: Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact
                                 with pooled thresholds, and otherwise estimated from each site''s quantiles. Default: false.'
                               type: boolean
+                            maxDifference:
+                              description: 'Statistics: Largest difference between two sites'' means. If they exceed it beyond chance, the job
+                                fails with the defect SitesDiffer. Default: only known mistakes, such as another unit, fail the job.'
+                              type: number
+                              maximum: 1.0e+18
+                              minimum: 0
+                              exclusiveMinimum: true
+                            maxRatio:
+                              description: 'Statistics: Like maxDifference, for the ratio of two sites'' means. Means of opposite signs exceed
+                                any ratio.'
+                              type: number
+                              maximum: 1.0e+18
+                              minimum: 1
+                              exclusiveMinimum: true
                           x-kubernetes-validations:
                           - rule: '!has(self.categories) || !self.?median.orValue(false)'
                             message: 'median: must not be set with categories'
+                          - rule: '!has(self.categories) || !has(self.maxDifference) && !has(self.maxRatio)'
+                            message: 'categories: must not be set with maxDifference or maxRatio'
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -643,6 +659,9 @@ spec:
                     - rule: '!has(self.family) || !has(self.outcomeCategories) || size(self.outcomeCategories) < 2 || [string(self.outcomeCategories[0])]
                         != [string(self.outcomeCategories[1])]'
                       message: 'outcomeCategories: must be two different values'
+                    - rule: '!has(self.features) || self.?thresholds.orValue('''') != ''Pooled'' || self.features.all(f, !has(f.maxDifference)
+                        && !has(f.maxRatio))'
+                      message: 'thresholds: must be PerSite if a feature has maxDifference or maxRatio'
                   file:
                     description: 'Custom, CustomAggregator: Python file of the workflow, among the files of the trainer. Allowed: a relative path
                       of letters, digits, ''_'', ''-'', ''.'' and ''/'', without ''..''.'
@@ -1296,8 +1315,9 @@ spec:
                         maxLength: 1024
                         pattern: ^([^\x00]+\.safetensors|[^\x00]*/|([^\x00]*/)?[^\x00/.]+)$
                       fromJob:
-                        description: 'Job in the same namespace whose final model is copied, once that job is complete. Not for local runs. Allowed:
-                          lower-case letters, digits and ''-'', starting with a letter and ending with a letter or digit.'
+                        description: 'Job in the same namespace whose final model is copied, once that job is complete. A local run takes that
+                          job''s latest run. Allowed: lower-case letters, digits and ''-'', starting with a letter and ending with a letter or
+                          digit.'
                         type: string
                         minLength: 1
                         maxLength: 40
@@ -1505,6 +1525,34 @@ spec:
                     enum:
                     - Nearest
                     - Stochastic
+              inputs:
+                description: 'Results of earlier jobs that fedjob delivers to each site. The script finds a directory for each in the variable
+                  FEDJOB_INPUTS. Default: none.'
+                type: array
+                minItems: 1
+                maxItems: 8
+                items:
+                  description: The results of an earlier job.
+                  type: object
+                  required:
+                  - fromJob
+                  properties:
+                    fromJob:
+                      description: 'Job in the same namespace whose pooled results or final model are copied, once that job is complete. A local
+                        run takes that job''s latest run. Allowed: lower-case letters, digits and ''-'', starting with a letter and ending with
+                        a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    name:
+                      description: 'Name of the input''s directory in FEDJOB_INPUTS. Default: that of the job. Allowed: lower-case letters, digits
+                        and ''-'', starting with a letter and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                x-kubernetes-list-type: atomic
               server:
                 description: The process that runs the job's workflow.
                 type: object
@@ -2248,6 +2296,18 @@ spec:
                         minLength: 1
                         maxLength: 512
                         pattern: ^[^\s\x00]+$
+                  steps:
+                    description: 'Names of the study''s jobs, in order. Each waits for the one before it, and a site approves all at once. A job
+                      of another name is a variant of the last. Filled in for a file with several jobs. Default: none.'
+                    type: array
+                    minItems: 2
+                    maxItems: 8
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    x-kubernetes-list-type: atomic
             x-kubernetes-validations:
             - rule: '!has(self.workflow.quorum) || self.workflow.quorum <= size(self.sites.filter(site, !site.?evaluateOnly.orValue(false)))'
               message: 'workflow.quorum: must be at most the number of sites that train'
@@ -3058,6 +3118,57 @@ spec:
                     minLength: 1
                     maxLength: 64
                     pattern: ^[A-Za-z0-9-]+$
+              inputs:
+                description: The entries of spec.inputs.
+                type: array
+                maxItems: 8
+                items:
+                  description: An entry of spec.inputs.
+                  type: object
+                  required:
+                  - name
+                  - job
+                  properties:
+                    name:
+                      description: 'Name of the input''s directory in FEDJOB_INPUTS. Allowed: lower-case letters, digits and ''-'', starting with
+                        a letter and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    job:
+                      description: 'Job that the input comes from, by the hub''s word. Allowed: lower-case letters, digits and ''-'', starting
+                        with a letter and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    jobUid:
+                      description: 'UID of that job. A job that is created again has another. Allowed: a Kubernetes UID.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z0-9-]+$
+                    digest:
+                      description: 'Digest of the input''s files, which the site verifies. No approval covers it. Allowed: 64 hexadecimal digits.'
+                      type: string
+                      minLength: 64
+                      maxLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                    size:
+                      description: Size in bytes.
+                      type: integer
+                      format: int64
+                      minimum: 1
+                      maximum: 268435456
+                    claimUid:
+                      description: 'UID of the PersistentVolumeClaim that has the files. Unset until they have arrived. Allowed: a Kubernetes
+                        UID.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z0-9-]+$
+                x-kubernetes-list-type: atomic
               adoption:
                 description: The volume that the job has adopted, if any.
                 type: object
@@ -3462,6 +3573,8 @@ spec:
             or digit'
         - rule: self.spec.?model.?initial.?fromJob.orValue('') != self.metadata.name
           message: 'spec.model.initial.fromJob: must name an earlier job; give this one another metadata.name'
+        - rule: '!has(self.spec.inputs) || self.spec.inputs.all(input, input.fromJob != self.metadata.name)'
+          message: 'spec.inputs: must name earlier jobs; give this one another metadata.name'
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) || self.spec.sites
             == oldSelf.spec.sites || [self.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?evaluateOnly.orValue(false)),
@@ -3491,16 +3604,16 @@ spec:
             && [self.spec.?model.?operatingPoint.?specificity] == [oldSelf.spec.?model.?operatingPoint.?specificity] && [self.spec.?model.?operatingPoint.?threshold]
             == [oldSelf.spec.?model.?operatingPoint.?threshold] && [self.spec.?model.?operatingPoint.?thresholds] == [oldSelf.spec.?model.?operatingPoint.?thresholds]
             && [self.spec.?model.?deliver] == [oldSelf.spec.?model.?deliver] && [self.spec.?model.?masterWeights.orValue(true)] == [oldSelf.spec.?model.?masterWeights.orValue(true)]
-            && [self.spec.?model.?rounding] == [oldSelf.spec.?model.?rounding] && [self.spec.?server.?storage.?storageClassName] == [oldSelf.spec.?server.?storage.?storageClassName]
-            && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]'
-          message: 'spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has started;
-            create a new job'
+            && [self.spec.?model.?rounding] == [oldSelf.spec.?model.?rounding] && [self.spec.?inputs] == [oldSelf.spec.?inputs] && [self.spec.?server.?storage.?storageClassName]
+            == [oldSelf.spec.?server.?storage.?storageClassName] && [self.spec.?server.?aggregators.orValue(0)] == [oldSelf.spec.?server.?aggregators.orValue(0)]'
+          message: 'spec: workflow.type, model, inputs, server.aggregators and server.storage.storageClassName cannot be changed once the job
+            has started; create a new job'
           messageExpression: 'has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'',
             ''Resuming''])) ? ''spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may
             name this one. Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are
-            fixed'' : ''spec: workflow.type, model, server.aggregators and server.storage.storageClassName cannot be changed once the job has
-            started; create a new job'''
+            fixed'' : ''spec: workflow.type, model, inputs, server.aggregators and server.storage.storageClassName cannot be changed once the
+            job has started; create a new job'''
         - rule: self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)
             && oldSelf.status.conditions.exists(c, c.type == 'Failed' && c.status == 'True' || c.type == 'Admitted' && c.reason in ['Suspended',
             'Resuming'])) || has(oldSelf.status) && has(oldSelf.status.startTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) &&
@@ -3719,14 +3832,15 @@ spec:
             && [self.spec.?study.?ethicsReference] == [oldSelf.spec.?study.?ethicsReference] && [self.spec.?study.?scope.?maxJobs] == [oldSelf.spec.?study.?scope.?maxJobs]
             && [self.spec.?study.?scope.?vary] == [oldSelf.spec.?study.?scope.?vary] && [self.spec.?study.?scope.?baseline] == [oldSelf.spec.?study.?scope.?baseline]
             && [self.spec.?study.?scope.?validUntil] == [oldSelf.spec.?study.?scope.?validUntil] && [self.spec.?study.?scope.?pinnedImage] ==
-            [oldSelf.spec.?study.?scope.?pinnedImage] && [self.spec.?trainer.?image] == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})]
-            == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'', ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'',
-            ''train.py''])] && [self.spec.?trainer.?env.orValue([])] == [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType]
-            == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)] == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)]
-            && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)] && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory]
-            && [self.spec.?server.?summation.orValue(''Parallel'')] == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
-            == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')] && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})]
-            && (!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
+            [oldSelf.spec.?study.?scope.?pinnedImage] && [self.spec.?study.?steps] == [oldSelf.spec.?study.?steps] && [self.spec.?trainer.?image]
+            == [oldSelf.spec.?trainer.?image] && [self.spec.?trainer.?files.orValue({})] == [oldSelf.spec.?trainer.?files.orValue({})] && [self.spec.?trainer.?command.orValue([''python'',
+            ''train.py''])] == [oldSelf.spec.?trainer.?command.orValue([''python'', ''train.py''])] && [self.spec.?trainer.?env.orValue([])] ==
+            [oldSelf.spec.?trainer.?env.orValue([])] && [self.spec.?trainer.?gpuType] == [oldSelf.spec.?trainer.?gpuType] && [self.spec.?trainer.?processesPerNode.orValue(1)]
+            == [oldSelf.spec.?trainer.?processesPerNode.orValue(1)] && [self.spec.?trainer.?nodes.orValue(1)] == [oldSelf.spec.?trainer.?nodes.orValue(1)]
+            && [self.spec.?trainer.?sharedMemory] == [oldSelf.spec.?trainer.?sharedMemory] && [self.spec.?server.?summation.orValue(''Parallel'')]
+            == [oldSelf.spec.?server.?summation.orValue(''Parallel'')] && [self.spec.?server.?exposure.?type.orValue(''ClusterIP'')] == [oldSelf.spec.?server.?exposure.?type.orValue(''ClusterIP'')]
+            && [self.spec.?server.?exposure.?annotations.orValue({})] == [oldSelf.spec.?server.?exposure.?annotations.orValue({})] && (!(has(oldSelf.status)
+            && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) && oldSelf.status.?state.orValue('''')
             in [''QuotaExceeded'', ''LimitRange'', ''PodSecurity'', ''WebhookDenied'', ''PodRefused'', ''Forbidden'', ''Unschedulable'', ''NodesTainted'',
             ''NodesUnsuitable''] || [self.spec.?trainer.?resources.?limits.orValue({})] == [oldSelf.spec.?trainer.?resources.?limits.orValue({})]

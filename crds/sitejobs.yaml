@@ -238,6 +238,18 @@ spec:
                         minLength: 1
                         maxLength: 512
                         pattern: ^[^\s\x00]+$
+                  steps:
+                    description: 'Names of the study''s jobs, in order. Each waits for the one before it, and a site approves all at once. A job
+                      of another name is a variant of the last. Filled in for a file with several jobs. Default: none.'
+                    type: array
+                    minItems: 2
+                    maxItems: 8
+                    items:
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    x-kubernetes-list-type: atomic
               workflow:
                 description: Algorithm of the job.
                 type: object
@@ -602,6 +614,20 @@ spec:
                               description: 'Statistics: Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact
                                 with pooled thresholds, and otherwise estimated from each site''s quantiles. Default: false.'
                               type: boolean
+                            maxDifference:
+                              description: 'Statistics: Largest difference between two sites'' means. If they exceed it beyond chance, the job
+                                fails with the defect SitesDiffer. Default: only known mistakes, such as another unit, fail the job.'
+                              type: number
+                              maximum: 1.0e+18
+                              minimum: 0
+                              exclusiveMinimum: true
+                            maxRatio:
+                              description: 'Statistics: Like maxDifference, for the ratio of two sites'' means. Means of opposite signs exceed
+                                any ratio.'
+                              type: number
+                              maximum: 1.0e+18
+                              minimum: 1
+                              exclusiveMinimum: true
                         x-kubernetes-list-type: atomic
                       bins:
                         description: 'Statistics: Number of bins of each histogram, of equal width. BoostedTrees: Most bins of a feature''s histogram.'
@@ -1111,6 +1137,50 @@ spec:
                     format: int64
                     minimum: 1
                     maximum: 2
+              inputs:
+                description: 'Results of earlier jobs that the script reads. Default: none.'
+                type: array
+                maxItems: 8
+                items:
+                  description: An input of the script. It has a digest once its job is complete.
+                  type: object
+                  required:
+                  - name
+                  - job
+                  properties:
+                    name:
+                      description: 'Name of the input''s directory in FEDJOB_INPUTS. Allowed: lower-case letters, digits and ''-'', starting with
+                        a letter and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    job:
+                      description: 'Job that the input comes from, by the hub''s word. Allowed: lower-case letters, digits and ''-'', starting
+                        with a letter and ending with a letter or digit.'
+                      type: string
+                      minLength: 1
+                      maxLength: 40
+                      pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    jobUid:
+                      description: 'UID of that job. A job that is created again has another. Allowed: a Kubernetes UID.'
+                      type: string
+                      minLength: 1
+                      maxLength: 64
+                      pattern: ^[A-Za-z0-9-]+$
+                    digest:
+                      description: 'Digest of the input''s files, which the site verifies. No approval covers it. Allowed: 64 hexadecimal digits.'
+                      type: string
+                      minLength: 64
+                      maxLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                    size:
+                      description: Size in bytes.
+                      type: integer
+                      format: int64
+                      minimum: 1
+                      maximum: 268435456
+                x-kubernetes-list-type: atomic
               deliverModel:
                 description: 'Whether the job lets sites have its final model (spec.model.deliver). Default: true.'
                 type: boolean

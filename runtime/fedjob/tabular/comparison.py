@@ -66,11 +66,6 @@ def find_copies(fingerprints: Mapping[str, Hashable]) -> list[Difference]:
     return [_describe_copies(sites) for sites in groups.values() if len(sites) > 1]
 
 
-def publish(peers: ServerPeers, columns: Columns, sites: Sequence[str], further: Sequence[Difference]) -> Comparison:
-    """Compare the sites of a result, and return the record. Raises JobFailed as `site_differences.publish` does."""
-    return add_coverage(site_differences.publish(peers, find_differences(columns, further)), columns, sites)
-
-
 def find_differences(columns: Columns, further: Sequence[Difference]) -> list[Difference]:
     """Return the differences in these columns, after those that were found otherwise. None is listed twice."""
     found = [*further, *map(_add_source, site_differences.compare_table(columns))]

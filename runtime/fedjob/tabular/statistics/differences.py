@@ -16,7 +16,7 @@ from ...workflows import site_differences
 from ...workflows.peers import ServerPeers
 from ...workflows.profiles import Profile, with_histogram
 from .. import comparison
-from . import summaries
+from . import bounds, summaries
 from .state import State
 from .table_one import pooling
 from .table_one.answer import Answer
@@ -39,7 +39,8 @@ def compare_sites(
     for each in (*options.features, options.group_by):
         if each and each.categories:
             further += comparison.find_swaps(each.name, each.categories, columns)
-    return comparison.publish(peers, columns, list(tables), further)
+    differences = bounds.apply(comparison.find_differences(columns, further), features, options)
+    return comparison.add_coverage(site_differences.publish(peers, differences), columns, list(tables))
 
 
 def find_unlike_types(features: Sequence[FeatureStatistics], s: State) -> Iterator[Defect]:

@@ -43,9 +43,31 @@ class Feature(Part):
         description='Whether Table 1 also has the row "median [Q1, Q3]" for this numeric column. It is exact with '
         "pooled thresholds, and otherwise estimated from each site's quantiles. Default: false.",
     )
+    max_difference: float | None = Field(
+        default=None,
+        gt=0,
+        le=LARGEST,
+        exclude_if=is_unset,
+        description="Largest difference between two sites' means. If they exceed it beyond chance, the job fails with "
+        "the defect SitesDiffer. Default: only known mistakes, such as another unit, fail the job.",
+    )
+    max_ratio: float | None = Field(
+        default=None,
+        gt=1,
+        le=LARGEST,
+        exclude_if=is_unset,
+        description="Like maxDifference, for the ratio of two sites' means. Means of opposite signs exceed any ratio.",
+    )
+
+    @property
+    def is_bounded(self) -> bool:
+        """Whether the job declares how far the sites' means may differ."""
+        return bool(self.max_difference or self.max_ratio)
 
     def _broken_rules(self) -> Iterator[Broken]:
         yield from repeated_categories(self.categories or ())
+        if self.categories and self.is_bounded:
+            yield Broken(("categories",), self.categories, "no value together with maxDifference or maxRatio")
         if self.categories and self.median:
             yield Broken(("median",), self.median, "no value together with categories")
         if self.categories and (self.low, self.high) != (None, None):
@@ -113,6 +135,10 @@ class StatisticsOptions(ThresholdOptions):
         yield from repeated(names, ("features",), "feature")
         if self.group_by and self.group_by.name in names:
             yield Broken(("groupBy", "name"), self.group_by.name, "a column that is not among the features")
+        if self.is_pooled and any(feature.is_bounded for feature in self.features):
+            yield Broken(
+                ("thresholds",), self.thresholds, "PerSite, as maxDifference and maxRatio need each site's mean"
+            )
         if self.table_one is False and self.has_table_one:
             yield Broken(
                 ("tableOne",), False, "true or no value, as groupBy, categories and median apply only to Table 1"
