@@ -17,7 +17,8 @@ from fedjob.cli.new.catalog import FOLDER, TEMPLATES
 from fedjob.cli.new.create import create
 from fedjob.cli.new.naming import renamed
 from fedjob.errors import ConfigError
-from fedjob.jobfile import JobFileError, load
+from fedjob.jobfile import JobFileError, load, loads
+from fedjob.jobfile.steps import split_jobs
 
 JOB = """# the metadata of old
 apiVersion: fedjob.dev/v1alpha1
@@ -51,9 +52,9 @@ def tree(folder: str = ".") -> dict[str, bytes | None]:
 def test_the_command_lists_creates_and_refuses():
     listed, made, again, bare = (CliRunner().invoke(app, ["new", *words]) for words in (["--list"], ["a"], ["a"], []))
     names = [line.split()[0] for line in listed.stdout.splitlines()]
-    frameworks = ["pytorch", "lightning", "huggingface", "monai", "keras", "jax", "sklearn"]
+    frameworks = ["pytorch", "lightning", "huggingface", "monai", "nnunet", "keras", "jax", "sklearn"]
     assert names == [*frameworks, "statistics", "custom-workflow"]
-    assert {path.name for path in FOLDER.iterdir()} == {*names, "common", "shared"}
+    assert {path.name for path in FOLDER.iterdir()} == {*names, "common", "imaging", "shared"}
     assert (made.exit_code, made.stdout.partition("Next:")[2]) == (0, "\n  cd a\n  fedjob run job.yaml\n")
     assert (again.exit_code, bare.exit_code) == (2, 2)
     assert "a: this folder is not empty" in again.stderr
@@ -62,12 +63,17 @@ def test_the_command_lists_creates_and_refuses():
 @pytest.mark.parametrize("template", TEMPLATES)
 def test_a_built_in_template_is_short_and_has_the_name_and_requirements(template):
     create("heart", template)
-    assert load("heart/job.yaml").metadata.name == "heart"
+    for path in Path("heart").glob("*.yaml"):
+        *earlier, last = (loads(text, path.name).metadata.name for text in split_jobs(path.read_text(), path.name))
+        assert last == "heart"
+        assert all(name.startswith("heart-") for name in earlier)
     packages = requirements.collected(Path("heart").resolve(), [], [])
     listed = [line.split()[0] for line in Path("heart/requirements.txt").read_text().splitlines()]
     assert (packages.lines, packages.notes) == (listed, [])
     assert "runs/" in Path("heart/.gitignore").read_text().split()
-    assert sum(path.read_text().count("\n") for path in Path("heart").iterdir()) < 350  # over half is for data
+    lengths = [path.read_text().count("\n") for path in Path("heart").iterdir()]
+    assert max(lengths) < 200
+    assert sum(lengths) < (1100 if TEMPLATES[template].family == "imaging" else 350)  # over half is for data
 
 
 @pytest.mark.parametrize(

@@ -69,7 +69,7 @@ def _check_target(name: str, target: Path) -> None:
 
 def _folders(template: str) -> list[Path]:
     if template in TEMPLATES:
-        return [FOLDER / each for each in (template, "common", *(["shared"] if TEMPLATES[template].shared else []))]
+        return [FOLDER / each for each in (template, "common", TEMPLATES[template].family) if each]
     if template and _expanded(template).is_dir():
         return [_expanded(template).resolve()]
     similar = difflib.get_close_matches(template.lower(), TEMPLATES, n=1)

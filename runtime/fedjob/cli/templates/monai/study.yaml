@@ -1,0 +1,54 @@
+# A study of two steps: compare the sites' scans, then train with secure aggregation.
+# For your own data, remove TEMPLATE_DATA and add `data: scans` to every site in both steps,
+# and run with `--data scans=DIRECTORY`. See data.py and scans.py.
+apiVersion: fedjob.dev/v1alpha1
+kind: FederatedJob
+metadata:
+  name: template-compare
+spec:
+  workflow:
+    type: Statistics
+    rounds: 1
+    options:
+      features: # see compare.py. The study stops if the sites' means exceed a bound.
+        - {name: modality, categories: [CT, MR, other]}
+        - {name: orientation, categories: [RAS, LAS, LPS, other]}
+        - {name: finest spacing (mm)}
+        - {name: coarsest spacing (mm)}
+        - {name: voxels (thousands)}
+        - {name: "dark voxels, intensity", maxDifference: 500} # CT that is not in Hounsfield units
+        - {name: "first class, intensity", maxDifference: 700}
+        - {name: "first class, diameter (mm)", maxRatio: 8} # spacing in another unit
+        - {name: "last class, relative size", maxDifference: 0.5} # swapped classes
+        - {name: "last class, offset right", maxDifference: 0.5}
+        - {name: "last class, offset anterior", maxDifference: 0.5}
+        - {name: "last class, offset superior", maxDifference: 0.5}
+  accept: # slices of 0.5 mm and of 5 mm are no mistake of units
+    - {reason: SitesDiffer, column: finest spacing (mm)}
+    - {reason: SitesDiffer, column: coarsest spacing (mm)}
+    - {reason: SitesDiffer, column: voxels (thousands)}
+  trainer:
+    command: [python, compare.py]
+    env: [{name: TEMPLATE_DATA, value: synthetic}] # all sites generate their data
+  sites:
+    - {name: site-1}
+    - {name: site-2}
+    - {name: site-3}
+    - {name: site-4}
+---
+apiVersion: fedjob.dev/v1alpha1
+kind: FederatedJob
+metadata:
+  name: template
+spec:
+  workflow: {type: FedAvg, rounds: 5}
+  privacy: {secureAggregation: Masks}
+  trainer:
+    command: [python, train.py]
+    # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster
+    env: [{name: TEMPLATE_DATA, value: synthetic}]
+  sites:
+    - {name: site-1}
+    - {name: site-2}
+    - {name: site-3}
+    - {name: site-4, evaluateOnly: true}
