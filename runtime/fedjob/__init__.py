@@ -10,7 +10,7 @@ A training script takes part in a job with four calls::
         ...                                    # train as usual
         fedjob.send(fedjob.FLModel(params=model.state_dict(), meta={"num_examples": len(data)}))
 
-With a trainer of Lightning or Hugging Face, `fedjob.patch(trainer)` replaces all but `is_running`.
+With a trainer of Lightning, Hugging Face or MONAI, `fedjob.patch(trainer)` replaces all but `is_running`.
 
 `fedjob.run("job.yaml")` runs a job on this machine, and `fedjob.cluster` runs it on a cluster.
 
@@ -290,11 +290,13 @@ def patch(
 ) -> None:
     """Let a trainer take part in the job: it receives the global model before it trains, and sends the result.
 
-    trainer: a `Trainer` of Lightning or Hugging Face; see `fedjob.lightning` and `fedjob.hf`. Its own number of epochs
-    or steps is what one round trains.
+    trainer: a `Trainer` of Lightning or Hugging Face; see `fedjob.lightning` and `fedjob.hf`. Or a
+    `SupervisedTrainer` of MONAI, whose `run` then answers one task. Its own number of epochs or steps is what one round
+    trains.
     fresh_optimizer: start each round without the optimizer's state, such as momentum. The learning rate schedule
     continues.
-    local_epochs, local_steps: for Hugging Face, the length of a round in place of the trainer's own.
+    local_epochs, local_steps: for Hugging Face, the length of a round in place of the trainer's own. MONAI takes
+    only `local_epochs`, as a whole number.
     Raises TypeError for any other object, and ValueError for a trainer that cannot train round by round.
 
         fedjob.patch(trainer)
@@ -312,9 +314,19 @@ def patch(
         from . import hf
 
         hf.patch(trainer, fresh_optimizer=fresh_optimizer, local_epochs=local_epochs, local_steps=local_steps)
+    elif packages >= {"monai", "ignite"}:
+        from . import monai
+
+        if local_steps is not None:
+            raise ValueError(
+                "patch(): with MONAI, set a round's length with local_epochs and the trainer's epoch_length"
+            )
+        monai.patch(trainer, fresh_optimizer=fresh_optimizer, local_epochs=local_epochs)
     else:
         name = f"{type(trainer).__module__}.{type(trainer).__qualname__}"
-        raise TypeError(f"patch(): expected a Trainer of Lightning or Hugging Face, got {name}")
+        raise TypeError(
+            f"patch(): expected a Trainer of Lightning or Hugging Face, or MONAI's SupervisedTrainer, got {name}"
+        )
 
 
 def private(
