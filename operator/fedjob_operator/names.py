@@ -71,7 +71,7 @@ QUEUE_LABEL: Final = "kueue.x-k8s.io/queue-name"
 METRICS_LABEL: Final = f"{GROUP}/metrics"  # of pods whose metrics may be scraped
 ACTIVITY_CONDITION: Final = f"{GROUP}/Activity"  # of a running pod: its message says what the pod waits for or does
 HASH_ANNOTATION: Final = f"{GROUP}/desired-hash"
-COPY: Final = "copy"  # role of the pod that copies the model of spec.model.initial.fromJob
+COPY: Final = "copy"  # role of the pod that copies the model or the results of an earlier job
 CLEANUP: Final = "cleanup"  # role of the pod that removes the sites' updates from the volume of a deleted job
 CLAIM_ANNOTATION: Final = f"{GROUP}/claim-uid"  # of its Job: the claim that it copies to
 GATEWAY: Final = "gateway"  # role of the pods through which sites in other clusters reach the hub
@@ -107,13 +107,14 @@ RENDEZVOUS_PORT: Final = 29500  # torchrun between the nodes of one site
 
 # Folders in pods. Only those below STATE, AUDIT, OUTPUTS and SCRATCH are writable; the root file system is read-only.
 INITIAL_MODEL, TAKE_MODEL, RUN_FOLDER_MAKER = "initial-model", "take-model", "run-folder"
-BASE_PROVIDER: Final = "base-model"  # the init container of a client whose job has a base model
+BASE_PROVIDER: Final = "base-model"  # the init container of a client whose job has a base model or inputs
 OWN_INIT_CONTAINERS: Final = (INITIAL_MODEL, TAKE_MODEL, RUN_FOLDER_MAKER, BASE_PROVIDER)
 TRACKER: Final = "tracker"  # the native sidecar of a server with spec.tracking
 CONFIG_FOLDER: Final = "/etc/fedjob"
 TLS_FOLDER: Final = "/var/run/fedjob/tls"
 DATA_FOLDER: Final = "/data"
 BASE_MOUNT: Final = "/var/lib/fedjob-base"
+INPUTS_MOUNT: Final = "/var/lib/fedjob-inputs"
 AUDIT_MOUNT: Final = "/var/log/fedjob-audit"
 PRIVACY_MOUNT: Final = "/var/lib/fedjob-privacy"
 PRIVACY_FOLDER: Final = "_privacy"  # in a site's state claim; no SiteJob can have this name

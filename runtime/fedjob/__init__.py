@@ -401,6 +401,7 @@ def run(
     """Run a job on this machine, as `fedjob run` does, and return its model and history.
 
     job: path of the job file, or its content as a dict; the files of the current folder then belong to the job.
+    A file with several jobs runs them in order, and the result is that of the last.
     rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}.
     sites: simulate so many sites instead of the listed ones, as `fedjob run --sites` does.
     data: the path of each data set that `sites[].data` names. runs: the folder that holds all run folders.

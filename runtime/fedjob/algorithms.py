@@ -16,7 +16,7 @@ from .tabular.legacy import upgrade_statistics, upgrade_trees
 from .tabular.regression.server import algorithm as regression
 from .tabular.statistics import server as statistics
 from .tabular.statistics.masked import server as masked_statistics
-from .tabular.statistics.site_tables import select_site_tables
+from .tabular.statistics.site_tables import render_pooled_results, select_site_tables
 from .tabular.statistics.state import State as StatisticsState
 from .tabular.sums import tasks as sum_tasks
 from .workflows import (
@@ -86,6 +86,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         statistics.TASK_KINDS,
         masked=masked_statistics.server,
         site_tables=select_site_tables,
+        pooled_results=render_pooled_results,
         upgrade=upgrade_statistics,
         oldest_server=_DISCLOSURE_CHECKS_SINCE,
     ),
@@ -104,6 +105,7 @@ WORKFLOWS: dict[str, AnyAlgorithm] = {
         sum_tasks.TASK_KINDS,
         masked=partial(regression.server, masked=True),
         site_tables=regression.select_site_tables,
+        pooled_results=regression.render_pooled_results,
         oldest_server=_DISCLOSURE_CHECKS_SINCE,
     ),
 }

@@ -14,9 +14,11 @@ from .base.screen import console
 from .base.terminal import say_error
 from .base.text.sanitize import one_line
 from .errors import JobFailed
-from .jobfile import Override, defaults, loads, validate
+from .jobfile import Override, defaults, validate
+from .jobfile.job_series import SeriesOptions, plan_series
 from .jobfile.load import text_of
 from .local import execution
+from .local.mode import Mode
 from .local.paths import usable
 from .local.policy_files import for_run
 from .local.run import Run
@@ -132,20 +134,38 @@ def run(
     sites: int | None = None,
 ) -> CompleteRun:
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
-    version = None if resume else defaults.CURRENT  # a resumed run has recorded its own
     if isinstance(job, Mapping):
-        parsed = validate(dict(job), overrides=overrides, sites=sites, warn=True, defaults_version=version)
+        version = None if resume else defaults.CURRENT  # a resumed run has recorded its own
+        jobs = [validate(dict(job), overrides=overrides, sites=sites, warn=True, defaults_version=version)]
         source = Path.cwd()
     else:
-        parsed = loads(text_of(job), os.fspath(job), overrides, sites, defaults_version=version)
+        jobs = plan_series(text_of(job), os.fspath(job), overrides, SeriesOptions(), sites, resume=resume).jobs
         source = Path(job).resolve().parent
-    parsed = pin_base(parsed, source, say_error)
-    admitting = for_run(policies, parsed)
-    with usable(f"runs {runs}"):
-        shown = execution.choose_directory(Path(runs).expanduser(), parsed.metadata.name, resume=resume)
-        paths = {name: Path(path).expanduser() for name, path in data.items()}
-        this = Run(parsed, shown.resolve(), source, paths, policies=admitting)
-    mode = execution.choose_mode(in_place=in_place, has_generated_sites=sites is not None)
+    jobs = [pin_base(each, source, say_error) for each in jobs]
+    admitting = [for_run(policies, each) for each in jobs]
+    paths = {name: Path(path).expanduser() for name, path in data.items()}
+    parent = Path(runs).expanduser()
+    is_study = len(jobs) > 1
+    if is_study:
+        name = jobs[-1].metadata.name
+        with usable(f"runs {runs}"):
+            parent = series_folder.latest(parent, name) if resume else series_folder.claim(parent, name, "fedjob.run")
+
+    for parsed, own_policies in zip(jobs, admitting, strict=True):
+        name = parsed.metadata.name
+        with usable(f"runs {runs}"):
+            resumes = series_folder.find_run(parent, name) is not None if is_study else resume
+            shown = execution.choose_directory(parent, name, resume=resumes)
+        if is_study and resumes and series_folder.is_complete(shown):
+            say_error(series_folder.describe_complete(shown, parsed))
+            continue
+        mode = execution.choose_mode(in_place=in_place, has_generated_sites=sites is not None)
+        _execute(Run(parsed, shown.resolve(), source, paths, policies=own_policies), mode, shown, resume=resumes)
+    return CompleteRun(shown.resolve())
+
+
+def _execute(this: Run, mode: Mode, shown: Path, *, resume: bool) -> None:
+    """Run one job to its end, and show its progress. Raises JobFailed."""
     screen = console()
     if screen.is_jupyter:  # it has no cursor to move, and rich's live view there needs ipywidgets
         screen = console(force_jupyter=False, force_terminal=False)
@@ -153,7 +173,7 @@ def run(
 
     execution.announce(this, mode, shown, say, resume=resume)
     try:
-        with Companion(parsed, this.folder, say) as trackers:
+        with Companion(this.job, this.folder, say) as trackers:
             code = execution.execute(this, mode, trackers, screen, resume=resume)
     except KeyboardInterrupt:
         say("interrupted; continue with resume=True" if this.folder.exists() else "interrupted")
@@ -163,7 +183,6 @@ def run(
         log.warning("could not write %s", this.unwritten)
     if code != 0:
         raise _failure(this)
-    return CompleteRun(this.folder)
 
 
 def _failure(this: Run) -> JobFailed:

@@ -18,6 +18,7 @@ EXEMPT = {
     "runtime/fedjob/client/process/cuda_init.py",  # numbers to a program
     "runtime/fedjob/state/audit_archive.py",  # our own words, to a pod's termination message
     "runtime/fedjob/pretrained/provide.py",  # the same
+    "runtime/fedjob/server/inputs.py",  # the same
     "runtime/fedjob/cli/image/install.py",  # inside a build, whose lines `image build` filters
     "runtime/fedjob/jobfile/reference.py",  # pages made from our own schema
     "runtime/fedjob/trust/security/handshake_log.py",  # gRPC's lines, parsed and written anew

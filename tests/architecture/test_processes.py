@@ -10,6 +10,7 @@ from harness.sources import nodes, offenders
 
 STARTERS = {
     "runtime/fedjob/transport/objects/checkpoint_folder.py": "the conversion of a checkpoint, which is waited for",
+    "runtime/fedjob/results/export/contents.py": "the script of --convert, which is waited for",
     "runtime/fedjob/training/bridge/trainer.py": "the trainer, behind the subreaper",
     "runtime/fedjob/client/script_log/relay.py": "the script, which it waits for, and which ends with its container",
     "runtime/fedjob/client/process/workers.py": "nothing: it chooses how the script starts its workers",

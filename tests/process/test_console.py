@@ -398,3 +398,21 @@ def test_a_study_is_one_entry_whose_words_stay_text_and_whose_form_counts_once(s
     for each in (inbox, page, approved, withdrawn):
         assert "img" not in dict(each.elements)
         assert "\u202e" not in each.text
+
+
+def test_one_page_shows_and_approves_all_steps_of_a_study(site, visitor):
+    site.write_studies(register.Register())
+    study = {"title": "Steps", "steps": ["step-plan", "step-away", "step-train"]}
+    for name, fields in (("step-plan", {}), ("step-train", {"inputs": [{"name": "plan", "job": "step-plan"}]})):
+        site.assign(name, study=study, trainer={**TRAINER, "files": {"train.py": f"run('{name}')"}}, **fields)
+    assert "a study with 2 waiting jobs" in visitor.get("inbox?search=step-").text
+
+    page = visitor.get("inbox/step-plan")
+    for said in ("run('step-plan')", "run('step-train')", "inputs come from the hub", "It does not cover step-away"):
+        assert said in page.text
+    assert page.text.count("What will leave this site?") == 2
+    ids = [attributes["id"] for _, attributes in page.elements if "id" in attributes]
+    assert len(ids) == len(set(ids))
+    digest = next(attributes["value"] for _, attributes in page.elements if attributes.get("name") == "study")
+    visitor.submit(page.find_form("Approved"), study=digest)
+    assert [each.spec.job.name for each in site.read_studies().approvals] == ["step-plan", "step-train"]

@@ -54,7 +54,7 @@ def test_the_lineage_keeps_the_file_that_a_run_began_with(new_job: Callable[...,
     ("initial", "why"),
     [
         ({"path": "../start.safetensors", "digest": "a" * 64}, f"expected {'a' * 64} (spec.model.initial.digest)"),
-        ({"fromJob": "first"}, "spec.model.initial.fromJob: first: only a cluster has earlier jobs"),
+        ({"fromJob": "first"}, "has no run of this job; run it first"),
     ],
     ids=["digest", "fromJob"],
 )

@@ -59,6 +59,7 @@ NOT_IN_CONFIG = {
     # For the pod.
     "base",
     "data",
+    "inputs",
     "job.namespace",
     "scheduling",
     "server.address",  # through the placement

@@ -503,11 +503,15 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
             "self.spec.?model.?initial.?fromJob.orValue('') != self.metadata.name",
             "spec.model.initial.fromJob: must name an earlier job; give this one another metadata.name",
         ),
+        Rule(
+            "!has(self.spec.inputs) || self.spec.inputs.all(input, input.fromJob != self.metadata.name)",
+            "spec.inputs: must name earlier jobs; give this one another metadata.name",
+        ),
         Rule(f"!({_ENDED}) || self.spec.sites == oldSelf.spec.sites || {_same('sites')}", _ENDED_MESSAGE),
         _fixed(
             "true",
-            _same("workflow.type", "model", "server.storage.storageClassName", "server.aggregators"),
-            "spec: workflow.type, model, server.aggregators and server.storage.storageClassName "
+            _same("workflow.type", "model", "inputs", "server.storage.storageClassName", "server.aggregators"),
+            "spec: workflow.type, model, inputs, server.aggregators and server.storage.storageClassName "
             "cannot be changed once the job has started; create a new job",
         ),
         _fixed(
@@ -607,9 +611,20 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
         *_ONLY_EVALUATION,
         _OPERATING_POINT,
     ),
-    "spec.workflow.options": _REGRESSION_OPTIONS,
+    "spec.workflow.options": (
+        *_REGRESSION_OPTIONS,
+        Rule(
+            "!has(self.features) || self.?thresholds.orValue('') != 'Pooled'"
+            " || self.features.all(f, !has(f.maxDifference) && !has(f.maxRatio))",
+            "thresholds: must be PerSite if a feature has maxDifference or maxRatio",
+        ),
+    ),
     "spec.workflow.options.features[]": (
         Rule("!has(self.categories) || !self.?median.orValue(false)", "median: must not be set with categories"),
+        Rule(
+            "!has(self.categories) || !has(self.maxDifference) && !has(self.maxRatio)",
+            "categories: must not be set with maxDifference or maxRatio",
+        ),
     ),
     "spec.privacy.differential": _DIFFERENTIAL,
     **_below("spec", _WORKFLOW),

@@ -28,7 +28,7 @@ from .. import names
 from ..names import Kind
 from ..resources import pod_waits
 from ..resources.claim import Claim, read_claim
-from ..resources.initial_model import source_job
+from ..resources.initial_model import list_earlier_jobs
 from ..resources.keys import Key, keys
 from ..resources.observed import (
     BatchJob,
@@ -113,7 +113,7 @@ class Store:
     _of_kind: defaultdict[str, set[Place]] = field(default_factory=lambda: defaultdict(set))
     _files: defaultdict[File, set[Place]] = field(default_factory=lambda: defaultdict(set))
     _remote: defaultdict[str, set[Place]] = field(default_factory=lambda: defaultdict(set))  # SiteJobs by site
-    _awaiting: dict[Place, set[Place]] = field(default_factory=dict)  # FederatedJobs by the job that they copy from
+    _awaiting: dict[Place, set[Place]] = field(default_factory=dict)  # FederatedJobs by each job that they wait for
     _standings: Standings = field(default_factory=Standings)
     _drifted: set[Place] = field(default_factory=set)  # children that others have changed
     # Objects of others with a name that the key needs. They lack our labels, so no watch or list has them.
@@ -291,16 +291,17 @@ class Store:
         base = names.base(key.name, uid)
         server = self._find_places(uid, names.SERVER, key.namespace)
         aggregators = self._find_places(uid, names.AGGREGATOR, key.namespace)
-        copies = self._find_places(uid, names.COPY, key.namespace)
+        copies = self._without_orphans(self._find_places(uid, names.COPY, key.namespace))
         assigned = sorted(self._files.get((uid, _ASSIGNED, ""), ()))  # in any namespace
         children = self._children([*server, *aggregators, *assigned], raw["metadata"]["uid"])
         if foreign := self._foreign_owned.get(key):
             children += (foreign,)
         sites = self._find_sites(place)
         lacks_sites = self._wanted(place) - sites.keys()
+        sources = {name: self.raw(names.FEDERATED_JOB.name, key.namespace, name) for name in list_earlier_jobs(raw)}
         return Observed(
             job=raw,
-            source=self.raw(names.FEDERATED_JOB.name, key.namespace, source_job(raw)),
+            sources={name: source for name, source in sources.items() if source is not None},
             circular=self._awaits_itself(place),
             awaited=self._is_awaited(place, uid),
             copy_jobs=self._jobs(copies),
@@ -410,9 +411,9 @@ class Store:
         return {namespace: self._policies[namespace] for namespace in namespaces & self._policies.keys()}
 
     def _is_awaited(self, job: Place, uid: str) -> bool:
-        """Return whether another job has yet to copy the model of this very job."""
+        """Return whether another job still needs this very job."""
         waiting = self._records(Entry, self._awaiting.get(job, ()))
-        return any(entry.awaited_uid in ("", uid) for entry in waiting)
+        return any(entry.awaits & {(job[2], ""), (job[2], uid)} for entry in waiting)
 
     def site_job(self, key: Key) -> ObservedSite | None:
         """Return the snapshot of a SiteJob, None if it does not exist or its site is in another cluster."""
@@ -617,21 +618,24 @@ class Store:
         )
 
     def _sharing_a_model(self, job: Place, old: _Seen | None, new: _Seen | None) -> tuple[Key, ...]:
-        """Note whose model a FederatedJob waits for. Return the keys of that job, and of those that wait for this one."""
-        before, now = ((*job[:2], _awaited_by(seen)) for seen in (old, new))
-        if others := self._awaiting.pop(before, set()) - {job}:
-            self._awaiting[before] = others
-        if now[2]:
-            self._awaiting.setdefault(now, set()).add(job)
-        sources = {before, now} if before != now else ()
-        return tuple(Key(HUB, *place[1:]) for place in (*sources, *self._awaiting.get(job, ())) if place[2])
+        """Note which jobs a FederatedJob waits for. Return the keys of those, and of the jobs that wait for this one."""
+        before, now = (_awaited_by(job, seen) for seen in (old, new))
+        for source in before - now:
+            if others := self._awaiting.pop(source, set()) - {job}:
+                self._awaiting[source] = others
+        for source in now:
+            self._awaiting.setdefault(source, set()).add(job)
+        return tuple(Key(HUB, *place[1:]) for place in (*(before ^ now), *self._awaiting.get(job, ())))
 
     def _awaits_itself(self, job: Place) -> bool:
-        at, passed = job, set[Place]()
-        while at not in passed:
-            passed.add(at)
-            at = (*job[:2], _awaited_by(self._objects.get(at)))
-        return at == job
+        reached = set[Place]()
+        pending = {job}
+        while pending:
+            place = pending.pop()
+            further = _awaited_by(place, self._objects.get(place)) - reached
+            reached |= further
+            pending |= further
+        return job in reached
 
     def _note_policy(self, place: Place, uid: str) -> tuple[Key, ...]:
         """Note the UID of a site's policy, "" after its deletion. Return the keys of the jobs that a change concerns."""
@@ -649,6 +653,11 @@ class Store:
     def _records[R: Record](self, kind: type[R], places: Iterable[Place]) -> tuple[R, ...]:
         found = (self._objects[place].record for place in places)
         return tuple(record for record in found if isinstance(record, kind))
+
+    def _without_orphans(self, places: Collection[Place]) -> list[Place]:
+        """Return the places without the pods of deleted Jobs, which would pass for those of the next Job."""
+        jobs = {self._objects[place].uid for place in places if place[0] == names.JOB.name}
+        return [place for place in places if place[0] != names.POD.name or self._objects[place].owner in jobs]
 
     def _jobs(self, places: Collection[Place]) -> tuple[BatchJob, ...]:
         pods = self._pods(places)
@@ -765,8 +774,9 @@ def place_of(kind: str, raw: Raw) -> Place:
     return kind, raw["metadata"].get("namespace", ""), raw["metadata"]["name"]
 
 
-def _awaited_by(job: _Seen | None) -> str:
-    return job.record.awaits if job is not None and isinstance(job.record, Entry) else ""
+def _awaited_by(place: Place, job: _Seen | None) -> set[Place]:
+    awaits = job.record.awaits if job is not None and isinstance(job.record, Entry) else ()
+    return {(*place[:2], name) for name, _ in awaits}
 
 
 def _turn_of(job: _Seen | None) -> str:

@@ -39,7 +39,7 @@ from ..names import (
 )
 from . import containers, diagnosis, final_report, image_rejection
 from .claim import Claim
-from .initial_model import awaited_job, read_initial_model
+from .initial_model import list_awaited_jobs
 from .standing import Standing
 from .usage import NOTHING_HELD, NOTHING_USED, Holding, Usage
 
@@ -372,15 +372,14 @@ class Entry:
 
     turn: "holds" if the job may have pods, "waits" if it is queued, "" if it has ended, is suspended, was refused or
     lacks its initial model. "asks": it has left the queue until its sites have decided.
-    awaits, awaited_uid: the job whose model it has yet to copy, and its UID once it is known.
+    awaits: see `list_awaited_jobs`.
     """
 
     sites: frozenset[str]
     since: tuple[str, str]
     turn: Literal["holds", "waits", "asks", ""]
     over: bool = False
-    awaits: str = ""
-    awaited_uid: str = ""
+    awaits: frozenset[tuple[str, str]] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -443,9 +442,9 @@ class Observed:
     aggregator_pods: tuple[Pod, ...] = ()
     policies: Mapping[str, str] = field(default_factory=dict)  # UID by namespace of a site; "" if it was seen to go
     submitter: str = ""  # spec.submitter, if the admission policy has verified it
-    source: Raw | None = None  # the job of spec.model.initial.fromJob
-    circular: bool = False  # that job waits for this one's model, directly or not
-    awaited: bool = False  # another job has yet to copy this one's model
+    sources: Mapping[str, Raw] = field(default_factory=dict)  # those of `list_earlier_jobs` that exist, by name
+    circular: bool = False  # one of them waits for this job, directly or not
+    awaited: bool = False  # another job still needs this one
     copy_jobs: tuple[BatchJob, ...] = ()
     copy_pods: tuple[Pod, ...] = ()
     earlier_volumes: tuple[EarlierVolume, ...] = ()
@@ -810,14 +809,12 @@ def _silent(status: Raw, conditions: Mapping[str, Raw], leaving: bool) -> bool:
 def read_entry(raw: Raw) -> Entry:
     """Parse the fields of a FederatedJob that matter for other jobs."""
     spec, metadata = raw.get("spec") or {}, raw["metadata"]
-    awaits, known = "" if _over(raw) else awaited_job(raw), read_initial_model(raw)
     return Entry(
         sites=frozenset(site["name"] for site in spec.get("sites") or ()),
         since=(metadata.get("creationTimestamp") or "", metadata["name"]),
         turn=_turn(raw),
         over=_over(raw),
-        awaits=awaits,
-        awaited_uid=known.job_uid if known.job == awaits else "",
+        awaits=frozenset() if _over(raw) else list_awaited_jobs(raw),
     )
 
 

@@ -1,4 +1,4 @@
-"""The init container that provides a pod's base model. It has a supervisor, so it outlasts a restart of the service."""
+"""The init container that provides a pod's base model and inputs. Under its supervisor, it outlasts the service."""
 
 from __future__ import annotations
 

@@ -90,6 +90,7 @@ class Rehearsal:
         binds = [
             *_bind_data(spec, site.data),
             *self._bind_base(),
+            *([Bind(self.run.inputs, names.INPUTS_MOUNT)] if spec.inputs else []),
             Bind(keys, names.TLS_FOLDER),
             Bind(relay_folder, str(RELAY_SOCKET.parent)),
             Bind(termination_file, TERMINATION_FILE, read_only=False),

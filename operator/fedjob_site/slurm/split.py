@@ -31,7 +31,7 @@ _SHARED_MOUNTS: Final = (names.CONFIG_FOLDER, names.SCRATCH_FOLDER, names.BASE_M
 _RESIDENT_MOUNTS: Final = (
     *_SHARED_MOUNTS, names.TLS_FOLDER, names.STATE_FOLDER, names.AUDIT_MOUNT, names.PRIVACY_MOUNT, names.OUTPUTS_MOUNT,
 )  # fmt: skip
-_SCRIPT_MOUNTS: Final = (*_SHARED_MOUNTS, names.CODE_FOLDER, names.DATA_FOLDER, names.CA_FOLDER)
+_SCRIPT_MOUNTS: Final = (*_SHARED_MOUNTS, names.CODE_FOLDER, names.DATA_FOLDER, names.INPUTS_MOUNT, names.CA_FOLDER)
 
 
 def describe_resident(spec: PodSpec) -> PodSpec:

@@ -9,11 +9,12 @@ from fedjob.api.v1alpha1.fields import Part, Sha256Hex
 CACHE_FOLDER: Final = "_bases"  # on a claim; no SiteJob can have this name
 FILES_FOLDER: Final = "files"  # in the folder of a digest, once the model is complete
 
-# Exit codes. After each, a line with this prefix has a message that the hub may read.
+# Exit codes. After each, a line with one of these prefixes has a message that the hub may read.
 UNAVAILABLE: Final = 65  # no retry can help
 DISCONNECTED: Final = 69
 NO_ROOM: Final = 75
 MESSAGE_PREFIX: Final = "model.base: "
+INPUTS_PREFIX: Final = "inputs: "
 
 
 class Orders(Part):
@@ -39,4 +40,5 @@ def read_message(exit_code: int, output: str) -> str:
     """Return the message in the end of the program's output, "" if it has crashed."""
     if exit_code not in (UNAVAILABLE, DISCONNECTED, NO_ROOM):
         return ""
-    return next((line for line in reversed(output.splitlines()) if line.startswith(MESSAGE_PREFIX)), "")
+    prefixes = (MESSAGE_PREFIX, INPUTS_PREFIX)
+    return next((line for line in reversed(output.splitlines()) if line.startswith(prefixes)), "")

@@ -38,6 +38,7 @@ from ..base.environment import TASK_VARIABLE as TASK_VARIABLE
 from ..base.environment import inherited as inherited
 from ..errors import ConfigError
 from . import Acceptance, Exchange, FederatedJob, Filter, PolicySpec, Privacy, Workflow
+from .v1alpha1.inputs import AssignedInput
 from .v1alpha1.privacy import PeerKey, has_keys
 from .v1alpha1.traits import Traits
 from .v1alpha1.workflow import is_evaluation
@@ -45,6 +46,7 @@ from .v1alpha1.workflows import traits_of
 
 DATA_VARIABLE = "FEDJOB_DATA"
 BASE_VARIABLE = "FEDJOB_BASE_MODEL"  # the folder of spec.model.base
+INPUTS_VARIABLE = "FEDJOB_INPUTS"  # has a folder for each entry of spec.inputs
 DATA_SITES_VARIABLE = "FEDJOB_DATA_SITES"  # the sites of a local run that share this site's data
 OUTPUT_VARIABLE = "FEDJOB_OUTPUT"  # a folder for the script's own files, which stay at the site
 MODEL_FOLDER_VARIABLE = "FEDJOB_MODEL_FOLDER"  # for the final model and the site's record; unset: it keeps no model
@@ -156,6 +158,7 @@ class ServerConfig(_Config):
     initial: AnyPath | None = None  # safetensors file of the initial model
     base: AnyPath | None = None  # bundle of the base model, if the sites download it
     initial_job_uid: str = ""  # of the job that it was copied from
+    inputs: tuple[AssignedInput, ...] = ()  # in the run's folder, if the sites download them
     workflow_code: str = ""  # text of the file of a Custom workflow
     # The files that it imports, in a local run. On a cluster, they are among spec.trainer.files.
     workflow_siblings: dict[str, str] = Field(default_factory=dict)
@@ -351,7 +354,7 @@ def script_work(work: Path) -> Path:
 def is_for_task(variable: str) -> bool:
     """Return whether a script that is started for one task gets this variable of its resident client."""
     own = (CONFIG_VARIABLE, DATA_VARIABLE, DATA_SITES_VARIABLE, OUTPUT_VARIABLE, NAMESPACE_VARIABLE, GPU_VARIABLE)
-    return variable in (*own, BASE_VARIABLE) or not variable.startswith(OWN_PREFIX)
+    return variable in (*own, BASE_VARIABLE, INPUTS_VARIABLE) or not variable.startswith(OWN_PREFIX)
 
 
 def task_environment(folder: Path) -> dict[str, str]:

@@ -18,7 +18,7 @@ from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..base import interrupts
 from ..base.terminal import emit, say, say_error
-from ..jobfile import JobFileError, cluster_only, json_schema, load, parse_override, reason
+from ..jobfile import JobFileError, cluster_only, json_schema, parse_override, reason
 from ..jobfile.load import text_of
 from . import EXIT_INTERRUPTED, bridge, export, sign, track
 from . import console as console_command
@@ -229,6 +229,8 @@ def run(
 
     Under a site's conditions, before you submit: `fedjob run job.yaml --as-site`
 
+    A file with several jobs is a study, whose steps run in order.
+
     Resume after Ctrl-C or a crash: `fedjob run job.yaml --resume`
     """
     from ..jobfile.job_series import SeriesOptions, plan_series
@@ -266,15 +268,15 @@ def run(
         series = series.map_jobs(lambda each: pin_base(each, file.resolve().parent, tell_once))
     except (FedJobError, JobFileError) as e:
         _refuse(str(e))
-    for line in series.describe() if options else ():
+    is_series = bool(options or series.earlier_steps)
+    for line in series.describe() if is_series else ():
         say_error(line)
-    jobs = [member.job for member in series.members]
+    jobs = series.jobs
     if per_task:
         _check_per_task(jobs, is_pooled=sites is not None)
     where = _data(data or [], jobs)
     policies = {
-        each.metadata.name: _read_policies(policy or [], each, names_job=bool(options), as_site=as_site)
-        for each in jobs
+        each.metadata.name: _read_policies(policy or [], each, names_job=is_series, as_site=as_site) for each in jobs
     }
     if debug:
         _check_debug(jobs, policies, {"--per-task": per_task, "--metrics": metrics})
@@ -290,7 +292,7 @@ def run(
         )
 
     try:
-        if options:
+        if is_series:
             from .run_series import run_series
 
             raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume, as_site=as_site))
@@ -363,12 +365,22 @@ def validate(job: OptionalJobFile = None) -> None:
 
     Example: `fedjob validate job.yaml`
     """
+    from ..jobfile.job_series import load_jobs
+
+    job = choose_job_file(job)
+    try:
+        jobs = load_jobs(job)
+    except JobFileError as e:
+        _refuse(str(e))
+    for parsed in jobs:
+        _validate_job(parsed, job)
+
+
+def _validate_job(parsed: FederatedJob, job: Path) -> None:
     from ..base.text.formatting import plural
     from ..local.python_command import describe_missing_script
     from ..local.workflow_files import check_workflow
 
-    job = choose_job_file(job)
-    parsed = _load(job)
     verdict = "valid"
     # No error: on a cluster, the script may come from the image or from `fedjob submit --files`.
     if missing := describe_missing_script(parsed.spec.trainer, job.parent):
@@ -388,6 +400,7 @@ def validate(job: OptionalJobFile = None) -> None:
         _check_code(parsed, job)
     _note_missing_trackers(parsed)
     _note_unused(parsed)
+    _note_uncovered_types(parsed)
     sites, rounds = plural(len(parsed.spec.sites), "site"), plural(parsed.spec.workflow.rounds, "round")
     say(f"{job}: {parsed.metadata.name}: {sites}, {rounds}, {verdict}")
 
@@ -400,6 +413,15 @@ def _check_code(job: FederatedJob, file: Path) -> None:
         _refuse("\n".join(errors))
     for finding in findings:
         say_error(f"warning: {finding.message}")
+
+
+def _note_uncovered_types(job: FederatedJob) -> None:
+    study = job.spec.study
+    if study and study.scope and study.scope.vary:
+        from ..cluster.control.study_scope import explain_uncovered_types
+
+        if why := explain_uncovered_types(job):
+            say_error(f"warning: {why}")
 
 
 def _note_missing_trackers(job: FederatedJob) -> None:
@@ -517,13 +539,6 @@ def _root(
     ] = False,
 ) -> None:
     pass
-
-
-def _load(path: Path) -> FederatedJob:
-    try:
-        return load(path)
-    except JobFileError as e:
-        _refuse(str(e))
 
 
 def _data(pairs: list[str], jobs: Sequence[FederatedJob]) -> dict[str, Path]:

@@ -72,6 +72,12 @@ def export(
     raw: Annotated[
         bool, typer.Option("--raw", help="Export the job's tensors without loading the base model.")
     ] = False,
+    convert: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="SCRIPT", help="Python script that gets the export's folder, and adds the files of another format."
+        ),
+    ] = None,
 ) -> None:
     """Export a final model to a directory, S3, an OCI registry or MLflow, and print its reference there.
 
@@ -104,7 +110,8 @@ def export(
     try:
         own_card = _read_card(card) if card else None
         parsed = parse_target(target)
-        options = Options(merge, raw, base, files, Path(parsed.path) if isinstance(parsed, DirectoryTarget) else None)
+        destination = Path(parsed.path) if isinstance(parsed, DirectoryTarget) else None
+        options = Options(merge, raw, base, files, destination, convert)
         options.check()
         upload = _upload_to(parsed, plain_http=plain_http, keep_card=card is None)
         folder = Path(run) if local else _downloaded(run, image, namespace, context, kubeconfig, best=best)

@@ -16,7 +16,8 @@ from ..api import FederatedJob, PolicySpec, SiteJobSpec
 from ..base.terminal import emit, say, say_error
 from ..cluster.errors import JobRejected
 from ..errors import ConfigError
-from ..jobfile import JobFileError, Override, load, parse_override, resources
+from ..jobfile import JobFileError, parse_override, resources
+from ..jobfile.job_series import load_jobs
 from ..jobfile.load import text_of
 from ..pretrained.pinning import pin_base
 from ..trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
@@ -97,16 +98,24 @@ def check(
     try:
         policy_path = _require_one_policy(policy)
         spec = read_policy(policy_path)
-        request = _read_request(job, site, options)
-        warnings = warn_of_gaps(policy_path, spec, request.job)
+        requests = _read_requests(job, site, options)
+        warnings = [warning for each in requests for warning in warn_of_gaps(policy_path, spec, each.job)]
     except (JobFileError, ConfigError, JobRejected) as e:
         say_error(str(e))
         raise typer.Exit(_INVALID) from None
-    reports = [_report(spec, each, request.created, real=request.job is None) for each in request.assignments]
+    by_job = [
+        [_report(spec, each, request.created, real=request.job is None) for each in request.assignments]
+        for request in requests
+    ]
+    if len(requests) > 1:
+        for request, own in zip(requests, by_job, strict=True):
+            for report in own:
+                report["judged"] = {"job": request.assignments[0].job.name, **report["judged"]}
+    reports = [report for own in by_job for report in own]
     if output == "json":
         emit(json.dumps({"sites": reports, "warnings": warnings}, indent=2) + "\n")
     else:
-        say("\n".join(_text(reports)))
+        say("\n\n".join("\n".join(_text(own)) for own in by_job))
     raise typer.Exit(_choose_exit_code(reports))
 
 
@@ -118,20 +127,26 @@ def _require_one_policy(paths: Sequence[Path]) -> Path:
     return path
 
 
-def _read_request(path: Path, site: str | None, options: _JobOptions) -> _Request:
-    """Return what a job file or a SiteJob asks of one site, or of each. Raises JobFileError, ConfigError and JobRejected."""
+def _read_requests(path: Path, site: str | None, options: _JobOptions) -> list[_Request]:
+    """Return what a SiteJob, or each job of a file, asks of one site or of all.
+
+    Raises JobFileError, ConfigError and JobRejected.
+    """
     documents = list(resources.documents(text_of(path), str(path)))
     site_job = resources.only(documents, "SiteJob")
     if site_job is None:
         overrides = [parse_override(text) for text in options.overrides]
-        job = _submitted(path, overrides, options.files, options.include)
-        assignments = _assignments(job, site, options.namespace, options.hub, options.default_image)
-        return _Request(assignments, job=job)
+        jobs = [_submitted(each, path, options.files, options.include) for each in load_jobs(path, overrides)]
+        of_site = [job for job in jobs if any(each.name == site for each in job.spec.sites)]
+        return [
+            _Request(_assignments(job, site, options.namespace, options.hub, options.default_image), job=job)
+            for job in of_site or jobs
+        ]
     if options.are_given:
         raise ConfigError(f"{path}: a SiteJob is judged as it is; remove the options that describe a job")
     assignment = site_job.part(SiteJobSpec, "spec")
     _chosen(site, [assignment.site])  # rejects a --site that names another site
-    return _Request([assignment], created=_created(site_job))
+    return [_Request([assignment], created=_created(site_job))]
 
 
 def _choose_exit_code(reports: Sequence[dict[str, Any]]) -> int:
@@ -151,17 +166,17 @@ def _created(site_job: resources.Document) -> datetime | None:
         return None
 
 
-def _submitted(path: Path, overrides: Sequence[Override], files: Sequence[str], include: Sequence[str]) -> FederatedJob:
+def _submitted(job: FederatedJob, path: Path, files: Sequence[str], include: Sequence[str]) -> FederatedJob:
     """Return a job with the code that `fedjob submit` would add. An administrator may have only the job file."""
     from ..cluster.control import manifest
 
     try:
-        source = manifest.parsed(path, files, overrides, include)
+        source = manifest.with_code(job, path, files, include)
     except JobRejected as e:
         if files or include:
             raise
         say_error(f"{e}\njudging the file as it is, without code from its folder")
-        return pin_base(load(path, overrides), path.resolve().parent, say_error)
+        return pin_base(job, path.resolve().parent, say_error)
     trainer = source.job.spec.trainer.model_copy(update={"files": {**source.job.spec.trainer.files, **source.code}})
     job = source.job.model_copy(update={"spec": source.job.spec.model_copy(update={"trainer": trainer})})
     return pin_base(job, path.resolve().parent, say_error)

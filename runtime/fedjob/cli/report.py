@@ -16,7 +16,8 @@ from ..base.terminal import say, say_error
 from ..cluster.access import needs
 from ..cluster.errors import EXIT_CLUSTER, EXIT_USAGE
 from ..errors import FedJobError
-from ..jobfile import JobFileError, load
+from ..jobfile import JobFileError
+from ..jobfile.job_series import load_jobs
 from ..results import series_folder
 from ..results.compared_runs import distinct, labels, read_comparison
 from ..results.report import comparison_page
@@ -222,6 +223,6 @@ def _meant(given: str) -> str:
     if _runs_in(Path(given)):
         return f"{shlex.quote(str(Path(given)))}/*"
     try:
-        return str(latest(_RUNS, load(Path(given)).metadata.name))
+        return str(latest(_RUNS, load_jobs(Path(given))[-1].metadata.name))
     except FedJobError, JobFileError:
         return str(_RUNS / "mnist-01")

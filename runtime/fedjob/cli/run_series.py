@@ -1,4 +1,4 @@
-"""`fedjob run` with `--vary`, `--seeds` or `--baseline`: the jobs of a series one after the other, and their comparison."""
+"""`fedjob run` with several jobs, one after the other: the steps of a study, and a series with its comparison."""
 
 from __future__ import annotations
 
@@ -12,10 +12,7 @@ from pathlib import Path
 from ..api import FederatedJob
 from ..base.terminal import emit, say_error
 from ..base.text.formatting import names_text
-from ..errors import FedJobError
-from ..jobfile import JobFileError
 from ..jobfile.job_series import Member, Series
-from ..jobfile.load import load_stored
 from ..local import containers
 from ..local.mode import Mode
 from ..local.paths import usable
@@ -23,10 +20,9 @@ from ..local.run import Run
 from ..results import run_folder, series_folder
 from ..results.report.comparison_figures import list_gains, list_means
 from ..results.report.comparison_page import COMPARISON_FILE
-from ..results.report.differences import differences
 from ..results.report.results import results
 from ..results.report.summary import read_outcome
-from ..telemetry.records import STATUS_FILE, read_status, to_json
+from ..telemetry.records import to_json
 from . import EXIT_INTERRUPTED
 from .options import Output
 from .report import compare_folders, write_comparison
@@ -39,7 +35,9 @@ PrepareRun = Callable[[FederatedJob, Path], tuple[Run, Mode]]
 def run_series(
     series: Series, prepare: PrepareRun, runs: Path, output: Output, *, resume: bool, as_site: bool = False
 ) -> int:
-    """Run the jobs that are not complete, and compare all. A failed job does not stop the others.
+    """Run the jobs that are not complete, and compare the variants of the last step.
+
+    A failed step stops the study, but a failed variant does not stop the others.
 
     Returns the exit code. Raises FedJobError if the series cannot start or go on.
     """
@@ -51,61 +49,63 @@ def run_series(
         else:
             folder = series_folder.claim(runs, series.name, shlex.join(["fedjob", *sys.argv[1:]]))
 
+    variants = series.members[series.earlier_steps :]
+    is_compared = len(variants) > 1 or not series.earlier_steps
+    again = resume_command(sys.argv[1:])
     failed = []
     for number, member in enumerate(series.members, start=1):
-        say_error(f"job {number} of {len(series.members)}: {member.text or 'as in the job file'}")
-        code = _run_member(member, prepare, folder, output)
+        is_variant = is_compared and number > series.earlier_steps
+        label = (member.text or "as in the job file") if is_variant else member.name
+        say_error(f"job {number} of {len(series.members)}: {label}")
+        code = _run_member(member, prepare, folder, output, prints_results=output != "json" and not is_variant)
         if code in (EXIT_INTERRUPTED, EXIT_REFUSED):
+            return code
+        if code != 0 and not is_variant:
+            say_error(f"the study has stopped at {member.name}; correct the cause, then resume with: {again}")
+            _print_steps(series, folder, output)
             return code
         if code != 0:
             failed.append(member.name)
 
-    _conclude(series, folder, output)
+    if is_compared:
+        _conclude(variants, folder, output)
+    else:
+        _print_steps(series, folder, output)
     if failed:
-        again = resume_command(sys.argv[1:])
         say_error(f"failed: {names_text(failed)}; to run only these again: {again}")
     return 1 if failed else 0
 
 
-def _run_member(member: Member, prepare: PrepareRun, folder: Path, output: Output) -> int:
+def _run_member(member: Member, prepare: PrepareRun, folder: Path, output: Output, *, prints_results: bool) -> int:
     """Run or resume one job, unless it is complete; return its exit code."""
     with usable(str(folder)):
         earlier = series_folder.find_run(folder, member.name)
-        if earlier is not None and _is_complete(earlier):
-            say_error(f"{member.name} is complete{_describe_changes(earlier, member.job)}")
+        if earlier is not None and series_folder.is_complete(earlier):
+            say_error(series_folder.describe_complete(earlier, member.job))
             return 0
         run, mode = prepare(member.job, earlier or run_folder.claim(folder, member.name))
-    code = run_and_show(run, mode, output, resume=earlier is not None, prints_results=False)
+    code = run_and_show(run, mode, output, resume=earlier is not None, prints_results=prints_results)
     if run.interrupted and code != EXIT_INTERRUPTED:  # the job had ended, but the series has not
         say_error(f"interrupted; resume with: {resume_command(sys.argv[1:])}")
         return EXIT_INTERRUPTED
     return code
 
 
-def _is_complete(folder: Path) -> bool:
-    try:
-        status = read_status(folder / STATUS_FILE)
-    except ValueError as e:
-        raise FedJobError(f"{e}; to run this job again, delete {folder}") from e
-    return status is not None and status.state == "Complete"
-
-
-def _describe_changes(folder: Path, job: FederatedJob) -> str:
-    """Return a clause that names the fields in which a complete run differs from today's job; "" if there are none."""
-    try:
-        changed = [each.field for each in differences([load_stored(folder / run_folder.JOB_FILE), job])]
-    except JobFileError:
-        return ""  # the comparison says that the run's spec is unknown
-    if not changed:
-        return ""
-    return f", and keeps its earlier {names_text(changed)}; to run it again, delete {folder}"
-
-
-def _conclude(series: Series, folder: Path, output: Output) -> None:
-    """Write the comparison of all jobs, and print it."""
+def _find_runs(members: Sequence[Member], folder: Path) -> list[Path]:
     with usable(str(folder)):
-        found = [series_folder.find_run(folder, member.name) for member in series.members]
-    folders = [path for path in found if path is not None]
+        found = [series_folder.find_run(folder, member.name) for member in members]
+    return [path for path in found if path is not None]
+
+
+def _print_steps(series: Series, folder: Path, output: Output) -> None:
+    """Print the results of all steps as one document. As a table, each has printed its own."""
+    if output == "json":
+        emit(json.dumps({"runs": _list_results(_find_runs(series.members, folder))}, indent=2) + "\n")
+
+
+def _conclude(variants: Sequence[Member], folder: Path, output: Output) -> None:
+    """Write the comparison of the variants, and print it."""
+    folders = _find_runs(variants, folder)
     page = folder / COMPARISON_FILE
     comparison = compare_folders(folders)
     write_comparison(comparison, page, to_stderr=output == "json")

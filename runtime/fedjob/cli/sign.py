@@ -23,6 +23,7 @@ from .cluster.runner import refuse
 from .options import Overrides
 
 if TYPE_CHECKING:
+    from ..cluster.control.manifest import Source
     from ..trust.policy.signing import SigningKey
 
 EXIT_CODES = "Exit codes: 0 success, 2 invalid job file, key, token or option, 130 interrupted."
@@ -69,23 +70,27 @@ def sign(
         assert key is not None
         emit(_policy_entry(_created(key) if new_key else _key(key), audience))
         return
-    document = _pinned(job, namespace, image, files, include, overrides)
-    unsigned = _validated(document, job)
-    if key is not None and any(
-        (job.parent / name).resolve() == _expanded(key).resolve() for name in unsigned.spec.trainer.files
-    ):
+    documents = [_pinned(source, namespace, image) for source in read_pinned(job, files, include, overrides, image)]
+    if len(documents) > 1 and (nonce or token):
+        refuse(f"{job}: a token holds for one job; sign each job that `fedjob manifest` prints by itself, or use --key")
+    jobs = [_validated(document, job) for document in documents]
+    sent = {(job.parent / name).resolve() for each in jobs for name in each.spec.trainer.files}
+    if key is not None and _expanded(key).resolve() in sent:
         refuse(f"--key {key}: would be sent with the job; keep it outside the job's folder")
-    nonces = {name: signing.nonce(unsigned, name) for name in _sites(unsigned, site or [], "--site")}
+    chosen = _sites(jobs, site or [], "--site")
     if nonce:
-        emit("".join(f"{name} {value}\n" for name, value in nonces.items()))
+        emit("".join(f"{name} {signing.nonce(jobs[0], name)}\n" for name in chosen))
         return
-    made = _signed(_key(key), nonces, subject, audience, hours) if key is not None else {}
-    made |= _given(unsigned, token or [])
-    for entry in document["spec"]["sites"]:
-        entry |= {"token": made[entry["name"]]} if entry["name"] in made else {}
-    if wrong := list(signing.misfits(_validated(document, job))):
-        refuse("\n".join(f"{job}: {line}" for line in wrong))
-    emit(dumped(document))
+    signing_key = _key(key) if key is not None else None
+    for document, unsigned in zip(documents, jobs, strict=True):
+        nonces = {each.name: signing.nonce(unsigned, each.name) for each in unsigned.spec.sites if each.name in chosen}
+        made = _signed(signing_key, nonces, subject, audience, hours) if signing_key else {}
+        made |= _given(unsigned, token or [])
+        for entry in document["spec"]["sites"]:
+            entry |= {"token": made[entry["name"]]} if entry["name"] in made else {}
+        if wrong := list(signing.misfits(_validated(document, job))):
+            refuse("\n".join(f"{job}: {line}" for line in wrong))
+    emit("---\n".join(map(dumped, documents)))
 
 
 def _check_options(job: Path | None, key: Path | None, *, new_key: bool, nonce: bool, tokens: bool) -> None:
@@ -97,19 +102,12 @@ def _check_options(job: Path | None, key: Path | None, *, new_key: bool, nonce: 
         refuse("expected --key or --token to sign the job, or else --nonce")
 
 
-def _pinned(
-    job: Path,
-    namespace: str | None,
-    image: str | None,
-    files: list[str] | None,
-    include: list[str] | None,
-    overrides: list[str] | None,
-) -> dict[str, Any]:
+def _pinned(source: Source, namespace: str | None, image: str | None) -> dict[str, Any]:
     """Return the job as it will be submitted, with nothing left for `submit` or the hub to fill in."""
     from ..cluster.control.manifest import addressed
     from ..cluster.errors import JobRejected
 
-    source = read_pinned(job, files, include, overrides, image)
+    job = source.path
     try:
         document = addressed(source, namespace, "")
     except JobRejected as e:
@@ -132,8 +130,8 @@ def _validated(document: Mapping[str, Any], job: Path) -> FederatedJob:
         refuse(str(e))
 
 
-def _sites(job: FederatedJob, asked: Sequence[str], option: str) -> Sequence[str]:
-    known = [site.name for site in job.spec.sites]
+def _sites(jobs: Sequence[FederatedJob], asked: Sequence[str], option: str) -> Sequence[str]:
+    known = list(dict.fromkeys(site.name for job in jobs for site in job.spec.sites))
     if unknown := [name for name in asked if name not in known]:
         refuse(f"{option} {unknown[0]}: the job has no such site, expected one of {', '.join(known)}")
     return asked or known
@@ -158,7 +156,7 @@ def _given(job: FederatedJob, pairs: Sequence[str]) -> dict[str, str]:
         # Never echo what may be the token itself.
         if not path or (path.startswith("eyJ") and path.count(".") == 2):
             refuse("--token: expected SITE=PATH, with the path of a file that holds the token")
-        _sites(job, [site], "--token")
+        _sites([job], [site], "--token")
         found[site] = token_in(_read(Path(path), "--token"))
     return found
 

@@ -95,13 +95,16 @@ class Cluster:
         name, rounds: if not the job's own. set: other fields to change, such as {"trainer.env.LR": 0.05}.
         files: patterns of the files to send instead of all Python files. include: patterns of further text files.
         resume: apply the job to the suspended or failed one of its name, and continue that.
+        For a file with several jobs, this submits all steps of the study, and returns the last.
         Raises JobFileError for an invalid job, JobRejected if its files cannot be sent, and JobStateError if a job of
         this name has ended.
         """
         from ..jobfile.job_series import SeriesOptions
         from .control.submission import look_up, submit
 
-        (source,) = self._read(job, _read_overrides(set, name, rounds), files, include, SeriesOptions())
+        *earlier, source = self._read(job, _read_overrides(set, name, rounds), files, include, SeriesOptions())
+        if earlier:
+            return Job(self._session, self._submit_all([*earlier, source], resume=resume)[-1])
 
         async def work(cluster: Connection) -> Raw:
             (submission,) = await look_up(cluster, [source], self._asked)
@@ -133,7 +136,6 @@ class Cluster:
         Raises as `submit` does, and JobStateError if a different job has one of the names.
         """
         from ..jobfile.job_series import SeriesOptions
-        from .control.submission import look_up, submit_series
 
         if isinstance(seeds, Iterable):
             raise TypeError(f"submit_series(): seeds is a number of seeds; use vary={{'workflow.seed': {seeds!r}}}")
@@ -141,13 +143,19 @@ class Cluster:
         if not options:
             raise ValueError("submit_series(): expected vary, seeds or baseline; for one job, call submit()")
         sources = self._read(job, _read_overrides(set, name, rounds), files, include, options)
+        jobs = self._submit_all(sources, resume=resume)
+        study = sources[0].job.spec.study
+        variants = jobs[len(study.steps) - 1 :] if study and study.steps else jobs
+        return Series(tuple(Job(self._session, each) for each in variants))
+
+    def _submit_all(self, sources: Sequence[Source], *, resume: bool) -> list[Raw]:
+        from .control.submission import look_up, submit_series
 
         async def work(cluster: Connection) -> list[Raw]:
             return await submit_series(cluster, await look_up(cluster, sources, self._asked), resume=resume)
 
         uploads = any(source.has_uploads for source in sources)
-        jobs = self._session.run(work, needs.submit("", creates=True, watch=True, uploads=uploads))
-        return Series(tuple(Job(self._session, each) for each in jobs))
+        return self._session.run(work, needs.submit("", creates=True, watch=True, uploads=uploads))
 
     def get_job(self, name: str) -> Job:
         """Return an existing job, however it was submitted. Raises JobNotFound.

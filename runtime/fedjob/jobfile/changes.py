@@ -22,7 +22,7 @@ _NOISE = "spec.privacy.differential"
 _EPSILON = "spec.privacy.differential.epsilon"
 _CALIBRATION = "spec.privacy.differential.calibration"
 # What the state on the disk was made with: the checkpoint, the answers of the running round, the first model.
-_FIXED = ("spec.model", "spec.workflow.type", "spec.server.aggregators")
+_FIXED = ("spec.model", "spec.inputs", "spec.workflow.type", "spec.server.aggregators")
 # These differ after an upgrade alone.
 NEW_DEFAULTS = ("spec.failurePolicy.serverLostSeconds", "spec.workflow.maxExamples", "spec.activeDeadlineSeconds")
 # A round's results are saved by the number of their task. Any other field of a workflow may change what a task says or
@@ -128,7 +128,7 @@ def _describe(field: str, versions: Versions, completed_rounds: int) -> Change:
         return replace(change, effect="applies to the models from now on; earlier ones are gone")
     if field == "spec.model.exchange.losslessDeltas":  # which change no bit of the model
         return change
-    if any(field == fixed or field.startswith(f"{fixed}.") for fixed in _FIXED):
+    if any(field == fixed or field.startswith((f"{fixed}.", f"{fixed}[")) for fixed in _FIXED):
         return _refuse(change, "the model of this run was made with the former; restore it")
     if field == "spec.workflow.options.buffers":
         return replace(change, effect="adds buffers from now on; tensors that are buffers stay so")

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import NoReturn
 
 from fedjob.api import FederatedJob
@@ -20,8 +21,9 @@ from fedjob.jobfile import defaults
 from fedjob.jobfile.baseline import baseline_of
 from fedjob.jobfile.errors import JobFileError, Problem, shown
 from fedjob.jobfile.free_text import FreeValue, find_varied, list_free_values
-from fedjob.jobfile.load import loads
+from fedjob.jobfile.load import loads, text_of
 from fedjob.jobfile.overrides import Override
+from fedjob.jobfile.steps import join_steps, split_steps
 
 SEED_FIELD = "workflow.seed"
 _TYPE_FIELD = "workflow.type"
@@ -74,10 +76,19 @@ class Member:
 
 @dataclass(frozen=True)
 class Series:
-    """The jobs of a series, in the order in which they run. name: of the job in the file."""
+    """The jobs of a series, in the order in which they run.
+
+    name: of the last job in the file. earlier_steps: the number of jobs before that one, which are the first members.
+    """
 
     name: str
     members: tuple[Member, ...]
+    earlier_steps: int = 0
+
+    @property
+    def jobs(self) -> list[FederatedJob]:
+        """The job of each member."""
+        return [member.job for member in self.members]
 
     def map_jobs(self, change: Callable[[FederatedJob], FederatedJob]) -> Series:
         """Return the series with a change to each job."""
@@ -85,9 +96,9 @@ class Series:
 
     def describe(self) -> Iterator[str]:
         """Yield what a user should know before the first job starts; the total privacy loss comes first."""
-        yield from _describe_privacy_loss([member.job for member in self.members])
+        yield from _describe_privacy_loss(self.jobs)
         names = names_text([member.name for member in self.members], 4)
-        yield f"series  {plural(len(self.members), 'job')}: {names}"
+        yield f"{'study ' if self.earlier_steps else 'series'}  {plural(len(self.members), 'job')}: {names}"
         has_baseline = any(member.is_baseline for member in self.members)
         if has_baseline and any(map(_hides_updates, self.members)):
             yield "privacy a baseline has neither secure aggregation nor encryption: its server reads each site's model"
@@ -105,15 +116,20 @@ def plan_series(
 ) -> Series:
     """Return the jobs for every combination of values, each followed by its baseline. Raises JobFileError.
 
-    Without options, that is the file's job alone. text, source, overrides, sites: as for `loads`.
+    Without options, these are the file's own jobs. The options apply to the last one. text, source, overrides, sites: as for `loads`.
     resume: the jobs may have started with the defaults of an earlier release. is_local: their sites are simulated.
     """
-    read = partial(loads, text, source, sites=sites, defaults_version=None if resume else defaults.CURRENT)
+    read_job = partial(loads, sites=sites, defaults_version=None if resume else defaults.CURRENT)
+    *steps, (text, overrides) = split_steps(text, source, overrides)
+    earlier = [read_job(each, source, own) for each, own in steps]
+    read = partial(read_job, text, source)
     axes = [parse_axis(each) for each in options.vary]
     _check_size(axes, options)
     first = read([*overrides, *(axis[0] for axis in axes)])
+    join = join_steps([*earlier, first], source)
+    before = tuple(Member(job, ()) for job in earlier)
     if not options:
-        return Series(first.metadata.name, (Member(first, ()),))
+        return Series(first.metadata.name, (*before, Member(first, ())), len(earlier)).map_jobs(join)
     if options.seeds is not None:
         seeds = range(first.spec.workflow.seed, first.spec.workflow.seed + options.seeds)
         axes.append([Override(SEED_FIELD, str(seed), "--seeds") for seed in seeds])
@@ -124,7 +140,13 @@ def plan_series(
     if options.baseline:
         members = _add_baselines(members, is_local=is_local)
     members = [_track_varied(member, varied) for member in members]
-    return Series(first.metadata.name, _rename(members, first.metadata.name))
+    renamed = _rename(members, first.metadata.name)
+    return Series(first.metadata.name, (*before, *renamed), len(earlier)).map_jobs(join)
+
+
+def load_jobs(path: Path, overrides: Sequence[Override] = ()) -> list[FederatedJob]:
+    """Return the job in a file, or the steps of its study. Raises JobFileError."""
+    return plan_series(text_of(path), str(path), overrides, SeriesOptions()).jobs
 
 
 def parse_axis(text: str) -> list[Override]:

@@ -29,6 +29,7 @@ MAX_FILE_BYTES = 1_048_576  # with aliases expanded
 MAX_DEPTH = 32  # the deepest field is at level 7
 MAX_DOTS = 256  # per key of a TOML file; generous, because dots inside strings count too
 MAX_VALUES = 100_000  # 256 sites with 64 variables each take 66,000
+MAX_DOCUMENTS = 256
 
 Spots = dict[FieldPath, Spot]
 
@@ -43,6 +44,7 @@ FLOAT = re.compile(
     r"[-+]?([0-9]+\.[0-9]*|\.[0-9]+|[0-9]+(?=[eE]))([eE][-+]?[0-9]+)?|[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)"
 )
 AMBIGUOUS = re.compile(r"[-+]?([0-9][0-9_]*|0[xX][0-9a-fA-F_]+|0o[0-7_]+|0[bB][01_]+|[0-9]+(:[0-9]+)+)")
+_MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
 _TOML_INTEGER = re.compile(r"(?<![\w.\"'+-])[-+]?[0-9]\w{0,128}(?![\w.\"'])")
 
 
@@ -68,6 +70,17 @@ def read_yaml(text: str, source: str, path: FieldPath = ()) -> tuple[object, Spo
     except yaml.YAMLError as error:  # an invalid character
         what = str(error).splitlines()[0] if str(error) else "invalid character"
         raise JobFileError(source, [Problem(f"invalid YAML: {one_line(what)}")]) from None
+
+
+def split_documents(text: str, source: str) -> Iterator[str]:
+    """Yield each document of a YAML file, after empty lines that keep the numbers of its own. Raises JobFileError."""
+    parts = _MARKER.split(text)
+    if len(parts) > MAX_DOCUMENTS:
+        raise JobFileError(source, [Problem(f"more than {MAX_DOCUMENTS} documents")])
+    lines = 0
+    for part in parts:
+        yield "\n" * lines + part
+        lines += part.count("\n")
 
 
 def _character(text: str, mark: Any) -> str:
@@ -226,7 +239,7 @@ class _YamlReader:
         next(self._events)  # document end
         after = next(self._events)
         if not isinstance(after, yaml.StreamEndEvent):
-            self._fail("found a second document, expected one job per file", (), after)
+            self._fail("found a second document, expected only one job", (), after)
         return value
 
     def _value(self, event: Any, path: FieldPath, depth: int, key: Any) -> object:

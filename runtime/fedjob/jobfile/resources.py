@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -15,11 +14,9 @@ from fedjob.api.v1alpha1.policy import SiteStorage
 from fedjob.jobfile import empty_fields, errors, machine_values
 from fedjob.jobfile.errors import JobFileError, Problem, Spot, shown
 from fedjob.jobfile.load import text_of
-from fedjob.jobfile.parse import READERS, read_yaml
+from fedjob.jobfile.parse import MAX_DOCUMENTS, READERS, read_yaml, split_documents
 from fedjob.jobfile.schema import FieldPath
 
-_MARKER = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
-_MAX_DOCUMENTS = 256
 _BESIDE_POLICY = ("data", "caBundle")  # values of the site's chart that are fields of its SitePolicy
 _IN_POLICY = frozenset({
     "rules", "limits", "floor", "exchange", "peers", "pods", "issuers", "suspend", "budgets", "audit", "outputs",
@@ -132,15 +129,11 @@ def only(found: list[Document], kind: str) -> Document | None:
 
 def documents(text: str, source: str) -> Iterator[Document]:
     """Yield the mappings of a file, and the items of kubectl's lists. Raises JobFileError."""
-    reader, lines = READERS.get(Path(source).suffix.lower(), read_yaml), 0
-    parts = _MARKER.split(text) if reader is read_yaml else [text]
-    if len(parts) > _MAX_DOCUMENTS:
-        raise JobFileError(source, [Problem(f"more than {_MAX_DOCUMENTS} documents")])
-    for part in parts:
-        value, spots = reader("\n" * lines + part, source)  # so that lines keep their numbers
-        lines += part.count("\n")
+    reader = READERS.get(Path(source).suffix.lower(), read_yaml)
+    for part in split_documents(text, source) if reader is read_yaml else [text]:
+        value, spots = reader(part, source)
         if isinstance(value, dict) and value.get("kind") == "List" and isinstance(items := value.get("items"), list):
-            listed = [(item, _below(spots, ("items", at))) for at, item in enumerate(items[:_MAX_DOCUMENTS])]
+            listed = [(item, _below(spots, ("items", at))) for at, item in enumerate(items[:MAX_DOCUMENTS])]
         else:
             listed = [(value, spots)]
         yield from (Document(source, each, at) for each, at in listed if isinstance(each, dict))

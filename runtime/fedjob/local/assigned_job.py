@@ -84,5 +84,7 @@ def _describe_job(spec: SiteJobSpec, sites: Sequence[str]) -> dict[str, Any]:
         "privacy": spec.privacy.model_dump(mode="json", by_alias=True, exclude_defaults=True),
         "failurePolicy": {"siteRestarts": 0},
     }
+    if spec.inputs:  # from the rehearsals of the earlier steps
+        body["inputs"] = [{"name": each.name, "fromJob": each.job} for each in spec.inputs]
     metadata = {"name": spec.job.name, "namespace": spec.job.namespace}
     return {"apiVersion": API_VERSION, "kind": KIND, "metadata": metadata, "spec": body}

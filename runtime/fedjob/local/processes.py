@@ -213,6 +213,10 @@ def _prepare_attempt(run: Run, mode: Mode, *, awaits_scripts: bool) -> None:
     _reserve_ports(run)
     _issue_certificates(run)
 
+    if run.job.spec.inputs:
+        from . import earlier_runs  # loads numpy
+
+        earlier_runs.provide_inputs(run)
     mode.prepare_code(run)
     config = _configure_server(run, _provide_initial_model(run, mode), awaits_scripts=awaits_scripts)
     run.processes = {process.name: process for process in mode.define_processes(run, config)}
@@ -278,10 +282,9 @@ def _provide_initial_model(run: Run, mode: Mode) -> Path | None:
         with usable(f"spec.model.initial.path: {initial.path}"):
             return initial_file.checked(run.source / initial.path, initial.digest, run.folder / "state")
     if initial.from_job is not None:
-        raise ConfigError(
-            f"spec.model.initial.fromJob: {initial.from_job}: only a cluster has earlier jobs; use "
-            "spec.model.initial.path with the file of `fedjob download`, or with model.safetensors of a local run"
-        )
+        from . import earlier_runs  # loads numpy
+
+        return earlier_runs.provide_initial_model(run, initial.from_job, initial.digest)
     path = run.folder / "state" / "initial.safetensors"
     if not exists(path):
         mode.make_initial_model(run, path)

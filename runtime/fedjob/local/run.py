@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -16,6 +17,7 @@ from ..jobfile import defaults
 from ..server.state.job_record import JobRecord
 from ..telemetry.records import (
     HISTORY_FILE,
+    INPUTS_FOLDER,
     STATUS_FILE,
     JobRef,
     Progress,
@@ -84,6 +86,11 @@ class Run:
         from ..pretrained.source import resolve  # loads numpy
 
         return resolve(self.job.spec.model.base, self.source)
+
+    @cached_property
+    def inputs(self) -> Path:
+        """A copy of the job's inputs for its scripts, which could change them. Raises OSError."""
+        return shutil.copytree(self.folder / INPUTS_FOLDER, self.keys / "job.inputs")
 
     @property
     def slowdown(self) -> int:

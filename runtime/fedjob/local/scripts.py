@@ -322,6 +322,8 @@ def _collect_own_variables(run: Run, assignment: SiteJobSpec, config_file: Path)
         variables[TERMINATION_VARIABLE] = str(run.keys / f"{assignment.site}.error")
     if run.base is not None:
         variables[configuration.BASE_VARIABLE] = str(run.keys / _BASE_MODEL)
+    if assignment.inputs:
+        variables[configuration.INPUTS_VARIABLE] = str(run.inputs)
     return variables
 
 

@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, ClassVar, NamedTuple
 
 from blake3 import blake3
 
@@ -51,6 +51,21 @@ class Bundle:
     folder: Path
     layout: Layout
 
+    # For the messages of a download: what the files are, and what to do if the job's server lacks them.
+    noun: ClassVar[str] = "base model"
+    repair: ClassVar[str] = "suspend the job, and run `fedjob upload {job} --base`"
+
+    @staticmethod
+    def check_sizes(sizes: Mapping[str, int]) -> None:
+        """Raise ConfigError unless a site accepts files with these paths and sizes in bytes."""
+        contents.check(sizes)
+
+    @classmethod
+    def lay_out(cls, sizes: Mapping[str, int]) -> Layout:
+        """Return the layout of files with these paths and sizes in bytes."""
+        cls.check_sizes(sizes)
+        return Layout(place_specs([TensorSpec(name, "U8", (size,), 0, 0) for name, size in sorted(sizes.items())]))
+
     @classmethod
     def of_folder(cls, folder: Path) -> Bundle:
         """Return the base model in a folder, without the folder's other files."""
@@ -59,7 +74,7 @@ class Bundle:
     @classmethod
     def of_files(cls, folder: Path, names: Iterable[str]) -> Bundle:
         """Return the base model that consists of these files of a folder."""
-        bundle = cls(folder, _lay_out({name: (folder / name).stat().st_size for name in names}))
+        bundle = cls(folder, cls.lay_out({name: (folder / name).stat().st_size for name in names}))
         bundle.check_files()
         return bundle
 
@@ -70,7 +85,7 @@ class Bundle:
             announced = parse(first_chunk[: header_length(first_chunk, CHUNK_BYTES)])
         except CodecError as e:
             raise ConfigError(f"has an invalid list of files: {e}") from e
-        layout = _lay_out({spec.name: spec.stop - spec.start for spec in announced.specs})
+        layout = cls.lay_out({spec.name: spec.stop - spec.start for spec in announced.specs})
         if layout.header != announced.header:
             raise ConfigError("has an invalid list of files")
         return cls(folder, layout)
@@ -167,7 +182,7 @@ def list_oldest(folder: Path, size: int) -> list[str] | None:
     names = sorted(contents.select(list_files(folder)), key=lambda name: (folder / name).lstat().st_mtime_ns)
     sizes = {name: (folder / name).stat().st_size for name in names}
     with contextlib.suppress(ConfigError):  # too few files for a model
-        while (found := _lay_out(sizes).size) > size:
+        while (found := Bundle.lay_out(sizes).size) > size:
             sizes.popitem()
         if found == size:
             return list(sizes)
@@ -208,11 +223,6 @@ def _read_directory(path: Path, parents: Iterable[Path]) -> list[Path] | None:
         if len(entries) <= BASE_FILES.value:
             return entries
     return None
-
-
-def _lay_out(sizes: Mapping[str, int]) -> Layout:
-    contents.check(sizes)
-    return Layout(place_specs([TensorSpec(name, "U8", (size,), 0, 0) for name, size in sorted(sizes.items())]))
 
 
 def _check_content(name: str, file: BinaryIO) -> None:

@@ -1,4 +1,4 @@
-"""A site's download of a base model from the job's server, straight into its files."""
+"""A site's download of a base model or an input from the job's server, straight into its files."""
 
 from __future__ import annotations
 
@@ -25,26 +25,28 @@ _REPORT_SECONDS = 10.0
 _HASH_BYTES = 32
 
 
-def download(config: SiteConfig, digest: str, size: int, folder: Path, table_file: Path) -> int:
-    """Fill a folder with exactly the files of a base model; return the bytes that have traveled.
+def download(
+    config: SiteConfig, digest: str, size: int, folder: Path, table_file: Path, kind: type[Bundle] = Bundle
+) -> int:
+    """Fill a folder with exactly the files of a bundle; return the bytes that have traveled.
 
     table_file: outside the folder; lists the chunks that have arrived, so that a later call resumes.
     Raises ConfigError if the server lacks these files, ServerLost, NotAdmitted and OSError.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    repair = f"suspend the job, and run `fedjob upload {config.job} --base`"
+    repair = kind.repair.format(job=config.job)
     try:
-        with contextlib.closing(_Download(digest, size, folder, table_file)) as arrival:
+        with contextlib.closing(_Download(kind, digest, size, folder, table_file)) as arrival:
             _fetch_despite_outages(config, arrival)
             arrival.verify()
     except Gone as e:
-        raise ConfigError(f"the base model is missing from the server's volume; {repair}") from e
+        raise ConfigError(f"the {kind.noun} is missing from the server's volume; {repair}") from e
     except PermissionDenied as e:
         raise NotAdmitted(f"the server refuses this site: {e}") from e
     except ConfigError as e:
         table_file.unlink(missing_ok=True)
-        raise ConfigError(f"the server's base model: {e}; {repair}") from e
-    log.info("downloaded the base model: %s of %s transferred", bytes_text(arrival.traveled), bytes_text(size))
+        raise ConfigError(f"the server's {kind.noun}: {e}; {repair}") from e
+    log.info("downloaded the %s: %s of %s transferred", kind.noun, bytes_text(arrival.traveled), bytes_text(size))
     return arrival.traveled
 
 
@@ -63,14 +65,15 @@ def _fetch_despite_outages(config: SiteConfig, arrival: _Download) -> None:
                 raise ServerLost(f"server {config.address} unreachable for {limit}: {e}") from e
             if reported_at != arrival.progressed_at:
                 reported_at = arrival.progressed_at
-                log.warning("cannot download the base model from %s: %s; retrying", config.address, e)
+                log.warning("cannot download the %s from %s: %s; retrying", arrival.kind.noun, config.address, e)
         time.sleep(_RETRY_SECONDS)
 
 
 class _Download:
-    """A base model on its way into a folder. traveled: in bytes. progressed_at: by the monotonic clock."""
+    """A bundle on its way into a folder. traveled: in bytes. progressed_at: by the monotonic clock."""
 
-    def __init__(self, digest: str, size: int, folder: Path, table_file: Path) -> None:
+    def __init__(self, kind: type[Bundle], digest: str, size: int, folder: Path, table_file: Path) -> None:
+        self.kind = kind
         self.traveled = 0
         self.progressed_at = self._reported_at = time.monotonic()
         self._digest = digest
@@ -112,7 +115,7 @@ class _Download:
             self._count(piece)
 
     def _open(self, first: Chunk) -> Bundle:
-        bundle = Bundle.of_header(self._folder, bytes(first.data))
+        bundle = self.kind.of_header(self._folder, bytes(first.data))
         if first.offset or bundle.size != self._table.size:
             raise ConfigError(f"has {bundle.size} bytes, expected {self._table.size}")
         _create_files(bundle)
@@ -127,7 +130,7 @@ class _Download:
             if chunks.digest(data) == claimed.at(index):
                 self._count(Chunk(0, index * CHUNK_BYTES, claimed.at(index), data))
         if self._table.held:
-            log.info("resuming the download of the base model at %s", self._describe_progress())
+            log.info("resuming the download of the %s at %s", self.kind.noun, self._describe_progress())
 
     def _count(self, piece: Chunk) -> None:
         index = piece.offset // CHUNK_BYTES
@@ -136,7 +139,7 @@ class _Download:
         self.progressed_at = time.monotonic()
         if self.progressed_at - self._reported_at >= _REPORT_SECONDS:
             self._reported_at = self.progressed_at
-            log.info("downloading the base model: %s", self._describe_progress())
+            log.info("downloading the %s: %s", self.kind.noun, self._describe_progress())
 
     def _describe_progress(self) -> str:
         return f"{bytes_text(self._table.held)} of {bytes_text(self._table.size)}"

@@ -6,10 +6,11 @@ import contextlib
 import fcntl
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
+from ..api.v1alpha1.inputs import AssignedInput
 from ..base.files import atomic_write, is_dir, is_file
 from ..base.text.formatting import version_text
 from ..errors import ConfigError, StateError
@@ -19,6 +20,7 @@ from ..server.state import formats
 from ..telemetry.records import HISTORY_FILE, STATUS_FILE
 
 JOB_FILE = "job.yaml"
+_INPUTS_FILE = "inputs.json"
 RECORD = Path("state") / "run.json"
 _MARKS = (HISTORY_FILE, STATUS_FILE, str(RECORD))  # every run folder has at least one of these
 _STATE = Path("state") / "checkpoint"
@@ -66,6 +68,22 @@ def is_run(folder: Path) -> bool:
         return any((folder / mark).exists() for mark in _MARKS)
     except OSError:  # an invalid name or a folder without access
         return False
+
+
+def read_inputs(folder: Path) -> list[AssignedInput]:
+    """Return the inputs with which a run has begun. Raises ConfigError."""
+    path = folder / _INPUTS_FILE
+    try:
+        return [AssignedInput.model_validate(each) for each in json.loads(path.read_bytes())]
+    except FileNotFoundError:
+        return []
+    except (OSError, ValueError, TypeError) as e:
+        raise ConfigError(f"{path}: cannot be read; restore it") from e
+
+
+def write_inputs(folder: Path, inputs: Sequence[AssignedInput]) -> None:
+    """Record the origin and the digest of a run's inputs. Raises OSError."""
+    atomic_write(folder / _INPUTS_FILE, json.dumps([each.model_dump() for each in inputs], indent=1).encode())
 
 
 def take_lock(lock: IO[str]) -> None:

@@ -7,9 +7,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ..api import FederatedJob
 from ..base.files import atomic_write
-from ..errors import ConfigError
+from ..base.text.formatting import names_text
+from ..errors import ConfigError, FedJobError
+from ..jobfile import JobFileError
+from ..jobfile.load import load_stored
+from ..telemetry.records import STATUS_FILE, read_status
 from . import run_folder
+from .report.differences import differences
 
 _COMMAND_FILE = "series.txt"  # marks the folder, and tells people how it was made
 
@@ -39,8 +45,18 @@ def is_series(folder: Path) -> bool:
 
 
 def list_runs(folder: Path) -> list[Path]:
-    """Return the run folders of a series, by name. Raises OSError."""
-    return sorted(path for path in folder.iterdir() if run_folder.is_run(path))
+    """Return the run folders of a series, by name, without the steps that lead up to its jobs. Raises OSError."""
+    runs = sorted(path for path in folder.iterdir() if run_folder.is_run(path))
+    return [path for path in runs if not _is_earlier_step(path)] or runs
+
+
+def _is_earlier_step(run: Path) -> bool:
+    try:
+        job = load_stored(run / run_folder.JOB_FILE)
+    except JobFileError:
+        return False
+    steps = job.spec.study.steps if job.spec.study else None
+    return job.metadata.name in (steps or ())[:-1]
 
 
 def find_run(folder: Path, name: str) -> Path | None:
@@ -49,3 +65,24 @@ def find_run(folder: Path, name: str) -> Path | None:
         path.parent.parent.name.rpartition("-")[0] == name for path in folder.glob(f"*/{run_folder.RECORD}")
     )
     return run_folder.latest(folder, name) if has_begun else None
+
+
+def is_complete(run: Path) -> bool:
+    """Return whether a run of a series is complete, so that it keeps its results. Raises FedJobError and OSError."""
+    try:
+        status = read_status(run / STATUS_FILE)
+    except ValueError as e:
+        raise FedJobError(f"{e}; to run this job again, delete {run}") from e
+    return status is not None and status.state == "Complete"
+
+
+def describe_complete(run: Path, job: FederatedJob) -> str:
+    """Return the line for a complete run, with the fields in which it differs from today's job."""
+    line = f"{job.metadata.name} is complete"
+    try:
+        changed = [each.field for each in differences([load_stored(run / run_folder.JOB_FILE), job])]
+    except JobFileError:
+        return line  # the comparison says that the run's spec is unknown
+    if not changed:
+        return line
+    return f"{line}, and keeps its earlier {names_text(changed)}; to run it again, delete {run}"

@@ -46,6 +46,7 @@ from .aggregators.root_coordinator import RootCoordinator
 from .aggregators.root_service import RootService
 from .base_file import open_base
 from .conclusion import conclude, give_up
+from .inputs import open_inputs
 from .job_run import JobRun, limits_of, new_run, task_kinds_of
 from .logged import drain
 from .report_publisher import ReportPublisher
@@ -91,7 +92,7 @@ async def _run(config: ServerConfig) -> int:
         make_folder(folder)  # a fresh volume is empty
     _begin_attempt(config)
     coordinator = _coordinator(config)
-    coordinator.bases = open_base(config)
+    coordinator.bases = open_base(config) | open_inputs(config)
     if config.log == "json":
         logs.as_json(logging.getLogger(), partial(_facts, config, coordinator))
     run = new_run(config, coordinator)

@@ -36,6 +36,7 @@ SITE_MODELS_FOLDER = "models"
 STATISTICS_FILE = "statistics.json"
 LINEAGE_FILE = "lineage.json"  # only in an export
 IMAGES_FILE = "images.json"  # only in the download of a run on a cluster: its images by role
+INPUTS_FOLDER = "inputs"  # has a folder for each entry of spec.inputs
 
 RoundKind = Literal["Train", "Evaluate"]
 ScoredModel = Literal["final", "best"]

@@ -72,6 +72,8 @@ class Algorithm[S: State, W: Workflow]:
     pool_scores: adds up the scores of a round whose results do not hold their sums themselves.
     site_tables: returns the results that a site may keep of a job without a model. It takes the history, that site and
     all sites. They must reveal no more of other sites than the workflow's `fewest_sites_in_aggregate` promises.
+    pooled_results: returns the text of each file that a later job gets as its input. It takes the history and all
+    sites. Any site may read these files, so they have no figure of a single one.
     upgrade: takes the fields of a checkpoint of any release, and the workflow; returns those of today's state.
     oldest_server: the oldest release whose server a site answers.
     """
@@ -86,6 +88,7 @@ class Algorithm[S: State, W: Workflow]:
     masked: Callable[[ServerPeers, S, W], Iterator[S]] | None = None
     pool_scores: Pool | None = None
     site_tables: Callable[[Sequence[RoundRecord], str, Sequence[str]], Sequence[Table]] | None = None
+    pooled_results: Callable[[Sequence[RoundRecord], Sequence[str]], Mapping[str, str]] | None = None
     upgrade: Callable[[dict[str, Any], W], dict[str, Any]] = lambda stored, _: stored
     oldest_server: tuple[int, int] = OLDEST_SUPPORTED
 

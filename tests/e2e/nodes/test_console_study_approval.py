@@ -1,4 +1,4 @@
-"""The heart example's five folds with baselines, approved once at a cluster site and once at a machine, in Chromium."""
+"""The heart example's statistics and folds, approved once at a cluster site and once at a machine, in Chromium."""
 
 import contextlib
 import json
@@ -31,7 +31,7 @@ RULE = {
     "images": [{"repository": "localhost/*"}],
     "inlineCode": "Allow",
     "anyEnv": True,
-    "workflows": ["FedAvg", "Alone"],
+    "workflows": ["Statistics", "FedAvg", "Alone"],
 }
 
 
@@ -41,17 +41,16 @@ def run(*words):
 
 @pytest.fixture
 def tables(tmp_path, monkeypatch):
-    """Mock rows for two hospitals. The working directory has the example for these two, with its statistics."""
+    """Mock rows for two hospitals. The working directory has the example for these two, who are too few for masks."""
     monkeypatch.chdir(shutil.copytree(ROOT / "examples" / "heart", tmp_path / "heart"))
     (folder := tmp_path / "tables").mkdir()
     for seed, site in enumerate((IN_CLUSTER, MACHINE)):
         (folder / f"{site}.csv").write_bytes(run("data", "mock", "schema.json", f"--seed={seed}"))
-    for file in Path().glob("job*.yaml"):
-        document = yaml.safe_load(file.read_text())
-        del document["spec"]["sites"][2:]
-        file.write_text(yaml.safe_dump(document))
-    run("run", "job-statistics.yaml", f"--data=hospitals={folder}")
-    shutil.copy("runs/heart-statistics-01/statistics.json", ".")
+    documents = list(yaml.safe_load_all(Path("job.yaml").read_text()))
+    for document in documents:
+        del document["spec"]["sites"][2:], document["spec"]["privacy"]
+    del documents[0]["spec"]["workflow"]["options"]["thresholds"]
+    Path("job.yaml").write_text(yaml.safe_dump_all(documents))
     return folder
 
 
@@ -108,7 +107,7 @@ def test_five_folds_with_baselines_take_one_approval_at_each_site(machine, clust
     series.wait(1500)
     run("run", "job.yaml", f"--data=hospitals={tables}", "--set=trainer.env.FOLD=3", "--set=workflow.rounds=3")
     downloaded = hub.get_job("heart-fold-3").download().folder / "model.safetensors"
-    assert downloaded.read_bytes() == Path("runs/heart-01/model.safetensors").read_bytes()
+    assert downloaded.read_bytes() == Path("runs/heart-series-01/heart-01/model.safetensors").read_bytes()
 
     fields |= {"study": series.jobs[0].status().resource["spec"]["study"], "trainer.env.FOLD": 0}
     series.jobs[0].cancel()

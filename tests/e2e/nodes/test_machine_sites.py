@@ -11,13 +11,15 @@ from functools import partial
 
 import pytest
 import yaml
+from safetensors.numpy import load_file
 
 from fedjob.api.v1alpha1.base_model import Base
 from fedjob.pretrained.source import resolve
 from fedjob.telemetry.records import STATUS_FILE, read_status
 from fedjob_operator import names
+from harness import stepped_study
 from harness.base_folders import write_base
-from harness.kubernetes.cluster.job_fixture import TEAM
+from harness.kubernetes.cluster.job_fixture import TEAM, Submitted
 from harness.kubernetes.kube import until
 from harness.machine import daemons, debian, host
 from harness.machine.consortium import CURIOUS, IMAGE, IN_CLUSTER, STEADY, train_locally
@@ -103,10 +105,10 @@ stopped.wait()
 
 
 @contextlib.contextmanager
-def requiring_approval(consortium, machine):
+def requiring_approval(consortium, machine, **fields):
     """Give the cluster's site, or else a machine, a policy under which every job waits for a person."""
     rule = {"name": "manual", "images": [{"repository": IMAGE.rpartition(":")[0]}], "inlineCode": "Allow"}
-    rules = [rule | {"anyEnv": True}]
+    rules = [rule | {"anyEnv": True, **fields}]
     if machine is None:
         place = names.SITE_POLICY, TEAM, "default"
         before = consortium.cluster.admin.get(*place)["spec"]["rules"]
@@ -153,6 +155,47 @@ def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_load
         job.wait("to wait for a new approval", lambda: "no consent" in str(job.raw["status"]["sites"]))
         assert job.completed_rounds == 0
         assert [path for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000] == []
+
+
+@pytest.mark.parametrize("command", ["submit", pytest.param("kubectl", marks=pytest.mark.nightly)])
+def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium, podman, slurm, tmp_path, command):
+    sites = [IN_CLUSTER, PODMAN, SLURM]
+    name = f"steps-{command}"
+    jobs = stepped_study.describe_steps(sites, name, {"image": IMAGE}, privacy=MASKS)
+    deciders = [lambda *words: podman.run_at_hub(*words, "-n", TEAM), podman.run, slurm.run]
+    with contextlib.ExitStack() as stack:
+        for machine in (None, podman, slurm):
+            stack.enter_context(requiring_approval(consortium, machine, workflows=["Statistics", "FedAvg"]))
+        if command == "kubectl":  # with a base model, which shares the init container with the inputs
+            base = resolve(Base(path=str(write_base(tmp_path / "base"))), tmp_path).spec.model_dump(exclude_none=True)
+            jobs[1]["spec"]["model"] = {"base": base}
+            for job in jobs:
+                job["spec"]["study"] = {"title": name, "steps": [f"{name}-first", name]}
+            consortium.cluster.plane.kubectl(
+                "apply", "-n", TEAM, "-f", str(stepped_study.write(tmp_path / "job.yaml", jobs))
+            )
+            podman.run_at_hub("upload", name, "--base", "-n", TEAM)
+        else:
+            podman.run_at_hub("submit", str(stepped_study.write(tmp_path / "job.yaml", jobs)), "-n", TEAM)
+        steps = [Submitted(consortium.cluster, job["metadata"]["name"]) for job in jobs]
+        for step in steps:
+            stack.callback(step.delete)
+            step.wait("to wait at all sites", lambda step=step: str(step.raw.get("status", {}).get("sites")).count("'NeedsApproval'") == 3)  # fmt: skip
+
+        for decide in deciders:
+            shown = json.loads(decide("approvals", name, "-o", "json"))
+            assert [step["workflow"] for step in shown["steps"]] == ["Statistics", "FedAvg"]
+            decide("approve", name, "--digest", shown["studyApproval"]["digest"], "--timeout=60s")
+        for step in steps:
+            step.complete()
+
+        [pinned] = steps[1].raw["status"]["inputs"]
+        for decide in deciders:
+            assert pinned["digest"] in decide("audit", "show", "--job", name, "-o", "json")
+        podman.run_at_hub("export", name, str(tmp_path / "model"), "-n", TEAM)
+    assert load_file(tmp_path / "model/model.safetensors")["w"] == pytest.approx([stepped_study.compute_mean(sites)])
+    assert json.loads((tmp_path / "model/lineage.json").read_text())["inputs"][0]["digest"] == pinned["digest"]
+    assert (tmp_path / "model/inputs/pooled/statistics.json").exists()
 
 
 @pytest.mark.nightly

@@ -225,8 +225,8 @@ def test_a_job_that_carries_train_py_needs_no_command() -> None:
         ),
         pytest.param(
             change("spec/quota", {}),
-            "spec.quota: unknown field, expected one of workflow, trainer, sites, model, server, failurePolicy, "
-            "startWhen, startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
+            "spec.quota: unknown field, expected one of workflow, trainer, sites, model, inputs, server, "
+            "failurePolicy, startWhen, startDeadlineSeconds, activeDeadlineSeconds, suspend, resumeAfterAttempt, ttlSecondsAfterFinished, "
             "cleanPodPolicy, scheduling, privacy, accept, tracking, trackedParameters, submitter, study",
             id="an unknown field is rejected",
         ),

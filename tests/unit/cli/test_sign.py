@@ -23,6 +23,7 @@ from fedjob.trust.policy import signing
 from fedjob.trust.policy.decision import decide
 from fedjob_operator.controllers.federatedjob.manifests import server, site_job
 from fedjob_operator.settings import Settings
+from harness.job_source import parsed
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob
@@ -52,7 +53,7 @@ def sign(*words: str, code: int = 0) -> str:
 def at_the_hub(signed: str, *overrides: str) -> server.ServerContext:
     """Return a signed job after `fedjob submit`."""
     Path("signed.yaml").write_text(signed, encoding="utf-8")
-    source = manifest.parsed(Path("signed.yaml"), [], [parse_override(each) for each in overrides])
+    source = parsed(Path("signed.yaml"), [], [parse_override(each) for each in overrides])
     document = manifest.addressed(source, None, "default")
     manifest.check_tokens(source, document)
     job = validate({**document, "spec": {**document["spec"], "submitter": "hub-user"}})

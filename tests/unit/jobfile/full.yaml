@@ -11,6 +11,7 @@ spec:
     title: Digits
     purpose: Read handwritten digits.
     ethicsReference: EC 17/26
+    steps: [means, digits]
     scope:
       maxJobs: 6
       vary: [{field: workflow.seed, min: 0.0, max: 9.0}, {field: workflow.rounds, values: ["10", "20"]}]
@@ -70,6 +71,7 @@ spec:
     deliver: false
     masterWeights: true
     rounding: Nearest
+  inputs: [{name: scale, fromJob: means}]
   server:
     aggregators: 0
     summation: InOrder

@@ -187,7 +187,7 @@ def test_a_job_survives_a_round_trip_through_yaml() -> None:
         pytest.param(
             "spec:",
             "---\nspec:",
-            "job.yaml:4: found a second document, expected one job per file",
+            "job.yaml:4: found a second document, expected only one job",
             id="a second document is rejected",
         ),
         pytest.param(

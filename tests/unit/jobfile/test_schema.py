@@ -86,6 +86,7 @@ def test_only_fields_without_a_sensible_default_are_required() -> None:
         "spec.model.best.metric",
         "spec.model.operatingPoint.thresholds.[].name",
         "spec.model.operatingPoint.thresholds.[].threshold",
+        "spec.inputs.[].fromJob",
         "spec.failurePolicy.rules.[].name",
         "spec.failurePolicy.rules.[].onExitCodes.values",
         "spec.failurePolicy.rules.[].action",

@@ -175,8 +175,7 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
     job, trainer = spec["job"], spec.get("trainer") or {}
     identity = {"job": job["name"], "jobUID": job["uid"], "site": spec["site"]}
     asked = {"digest": _assignment_digest(spec), "image": trainer.get("image"), "data": spec.get("data")}
-    if "base" in spec:
-        asked["base"] = spec["base"]
+    asked |= {name: spec[name] for name in ("base", "inputs") if name in spec}
     if StoredJob(raw).study_approval and asked["digest"]:
         asked["image"] = pin_image(StoredJob(raw).spec).trainer.image
     decision = None

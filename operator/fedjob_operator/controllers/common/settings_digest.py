@@ -31,6 +31,7 @@ _OF_CLIENT: Final[dict[str, Any]] = {
     "scheduling": True,
     "data": True,
     "data_version": True,
+    "inputs": True,
     "server_lost_seconds": True,
 }
 

@@ -114,8 +114,8 @@ def _find_changed_fields(context: Context, record: VolumeRecord) -> list[str]:
     version = record.status.defaults_version or defaults.UNRECORDED
     present = volume_record.digest_spec(defaults.fill(context.job, version))
     is_complete = condition({"status": _read_status(record)}, "Complete")[0] == TRUE
-    fields = present if is_complete else volume_record.FIXED_FIELDS
-    return [field for field in fields if record.spec.get(field) != present[field]]
+    fields = present | record.spec if is_complete else volume_record.FIXED_FIELDS
+    return [field for field in fields if record.spec.get(field) != present.get(field)]
 
 
 def compose_status(context: Context, memory: PersistedState, volume: EarlierVolume) -> Manifest:

@@ -113,6 +113,7 @@ class Context:
             completed_rounds=volume.completed_rounds(self.seen.job),
             submitter=self.seen.submitter,
             initial=memory.initial,
+            inputs=memory.inputs,
             continued_after=memory.continued_after,
             oldest_client=defaults.oldest_client(memory.defaults_version),
         )

@@ -11,7 +11,7 @@ from fedjob.api.result import JobResult
 from fedjob.base import earlier_messages
 from fedjob.jobfile import defaults
 
-from ...resources.initial_model import NO_INITIAL_MODEL, InitialModel, read_initial_model
+from ...resources.initial_model import NO_INITIAL_MODEL, InitialModel, read_initial_model, read_inputs
 from ...resources.observed import Raw, condition, moment
 from .server_run import NEVER_STARTED, Server, next_run
 
@@ -65,6 +65,7 @@ class PersistedState:
     defaults_version: str = defaults.CURRENT
     completed_rounds: int = 0
     initial: InitialModel = NO_INITIAL_MODEL
+    inputs: tuple[InitialModel, ...] = ()
     continued_after: int = 0
     awaits_all_sites: bool = False
     needed_sites: int = 0
@@ -97,6 +98,7 @@ def remember(job: Raw, spec: JobSpec | None) -> PersistedState:
         storage_class=_read_text(server, "storageClassName"),
         server=_read_server(server, spec),
         initial=read_initial_model(job),
+        inputs=read_inputs(job),
         verdict=_verdict(job),
         ended_at=moment(status.get("completionTime")),
         image=runtime_image,

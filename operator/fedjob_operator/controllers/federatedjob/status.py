@@ -48,7 +48,7 @@ _KEYS = (
     "observedGeneration", "operatorNamespace", "state", "attempt", "runtimeImage", "quorum", "startTime", "runningTime",
     "completionTime", "duration", "failure", "suspendedTime", "suspendedSeconds", "waitingTime", "waitingSeconds",
     "conditions", "server", "sites", "siteSummary", "certificates", "compatibilityVersion", "initialModel",
-    "defaultsVersion", "startWhen", "missingSites", "failureValues", "neededSites", "outage",
+    "defaultsVersion", "startWhen", "missingSites", "failureValues", "neededSites", "outage", "inputs",
 )  # fmt: skip
 
 
@@ -250,6 +250,7 @@ def _numbers(facts: StatusInput) -> dict[str, Any]:
         "waitingTime": _time(memory.waiting_since),
         "waitingSeconds": int(memory.waited_seconds),
         "initialModel": memory.initial.status or None,
+        "inputs": [each.status for each in memory.inputs] or None,
         "adoption": _before(facts).get("adoption"),
         "restoredClaim": _before(facts).get("restoredClaim"),
         "server": _server(facts),

@@ -24,11 +24,12 @@ from ...resources.plan import Manifest, Plan
 from .context import Context
 from .persisted import PersistedState
 
-FIXED_FIELDS: Final = ("spec.workflow.type", "spec.model", "spec.server.aggregators")
+FIXED_FIELDS: Final = ("spec.workflow.type", "spec.model", "spec.inputs", "spec.server.aggregators")
 """What no job can change between attempts."""
 
 _OF_EVERY_JOB: Final = (
     "attempt", "runtimeImage", "quorum", "compatibilityVersion", "defaultsVersion", "initialModel", "runningTime",
+    "inputs",
 )  # fmt: skip
 _OF_AN_ENDED_JOB: Final = (
     "startTime", "completionTime", "suspendedSeconds", "waitingSeconds", "failureValues", "progress", "metrics", "model",
@@ -98,6 +99,8 @@ def digest_spec(job: FederatedJob) -> dict[str, str]:
         "spec.server.aggregators": spec.server.aggregators,
         **{f"spec.{name}": plain.get(name) or None for name in ("model", "workflow", "trainer", "sites", "privacy")},
     }
+    if spec.inputs:
+        parts["spec.inputs"] = plain["inputs"]
     return {field: names.digest(json.dumps(value, sort_keys=True), 16) for field, value in parts.items()}
 
 

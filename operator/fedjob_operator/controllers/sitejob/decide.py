@@ -8,7 +8,7 @@
       │
     not accepted by the policy? ──► no pods, and the reasons
       │
-    suspended? ──► no pods
+    suspended, or an input without a digest? ──► no pods
       │
     script finished in this attempt? ──► keep its result
       │
@@ -92,7 +92,8 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
 
 def _plan_accepted_assignment(context: Context, decision: Decision) -> Plan:
     """Return the plan for an assignment that the policy accepts. Its script runs only if nothing holds it back."""
-    if context.spec.suspend:
+    lacks_input = any(not (each.digest and each.size) for each in context.spec.inputs or ())
+    if context.spec.suspend or lacks_input:
         return phases.plan_suspended(context)
     if script_run.has_finished(context.seen, context.spec.job.attempt):
         return phases.plan_finished(context)

@@ -18,6 +18,7 @@ from . import (
     results,
     site_records,
     sites,
+    steps,
     workflows,
 )
 from .bases import *  # noqa: F403
@@ -33,6 +34,7 @@ from .reports import *  # noqa: F403
 from .results import *  # noqa: F403
 from .site_records import *  # noqa: F403
 from .sites import *  # noqa: F403
+from .steps import *  # noqa: F403
 from .workflows import *  # noqa: F403
 
 _SUBJECTS = (
@@ -42,6 +44,7 @@ _SUBJECTS = (
     connections,
     jobs,
     bases,
+    steps,
     rehearsals,
     workflows,
     reports,

@@ -44,6 +44,7 @@ from fedjob.api.v1alpha1.fields import (
     hide_default,
     repeated,
 )
+from fedjob.api.v1alpha1.inputs import MOST_INPUTS, Input
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, is_own
 from fedjob.api.v1alpha1.privacy import (
@@ -54,7 +55,7 @@ from fedjob.api.v1alpha1.privacy import (
     broken_threshold_rules,
     least_updates,
 )
-from fedjob.api.v1alpha1.study import Study
+from fedjob.api.v1alpha1.study import Study, find_step
 from fedjob.api.v1alpha1.submitter import Token, Username
 from fedjob.api.v1alpha1.tracking import MOST_TRACKED, ParameterPath, Tracker, broken_tracking_rules
 from fedjob.api.v1alpha1.workflow import GOAL_DESCRIPTION, broken_evaluation_rules, broken_round_rules
@@ -304,8 +305,8 @@ class InitialModel(Part):
     )
     from_job: JobName | None = Field(
         default=None,
-        description="Job in the same namespace whose final model is copied, once that job is complete. Not for local "
-        "runs.",
+        description="Job in the same namespace whose final model is copied, once that job is complete. A local run "
+        "takes that job's latest run.",
     )
     digest: Sha256Hex | None = Field(
         default=None,
@@ -768,6 +769,15 @@ class JobSpec(Part):
         "has failed.",
     )
     model: ModelSpec = Field(default_factory=ModelSpec, description="The model that the sites train together.")
+    inputs: tuple[Input, ...] | None = Field(
+        default=None,
+        strict=False,
+        min_length=1,
+        max_length=MOST_INPUTS,
+        exclude_if=lambda value: value is None,
+        description="Results of earlier jobs that fedjob delivers to each site. The script finds a directory for each "
+        "in the variable FEDJOB_INPUTS. Default: none.",
+    )
     server: Server = Field(default_factory=Server, description="The process that runs the job's workflow.")
     failure_policy: FailurePolicy = Field(
         default_factory=FailurePolicy, description="Handling of failed processes and lost sites."
@@ -859,6 +869,16 @@ class JobSpec(Part):
         return self.tracking or ()
 
     @property
+    def sources(self) -> dict[tuple[str | int, ...], str]:
+        """The jobs whose results this one takes, by the path of the field that names each."""
+        found: dict[tuple[str | int, ...], str] = {}
+        if self.model.initial is not None and self.model.initial.from_job is not None:
+            found["model", "initial", "fromJob"] = self.model.initial.from_job
+        for position, each in enumerate(self.inputs or ()):
+            found["inputs", position, "fromJob"] = each.from_job
+        return found
+
+    @property
     def training_sites(self) -> tuple[Site, ...]:
         """The sites that take part in rounds. Only these count for quorums, samples and masks."""
         return tuple(site for site in self.sites if not site.evaluate_only)
@@ -939,6 +959,7 @@ class JobSpec(Part):
             return  # the other rules count the sites that train
         yield from self._broken_aggregator_rules()
         yield from repeated([site.name for site in self.sites], ("sites",), "site")
+        yield from repeated([each.directory for each in self.inputs or ()], ("inputs",), "input")
         yield from broken_tracking_rules(self.trackers)
         yield from self._broken_model_rules()
         yield from self._broken_operating_point_rules()
@@ -1104,9 +1125,14 @@ class FederatedJob(Part):
     spec: JobSpec = Field(description="Specification of the job.")
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (initial := self.spec.model.initial) and initial.from_job == self.metadata.name:
-            why = "the name of an earlier job; give this one another metadata.name"
-            yield Broken(("spec", "model", "initial", "fromJob"), initial.from_job, why)
+        name = self.metadata.name
+        steps = (self.spec.study.steps if self.spec.study else None) or ()
+        later_steps = steps[find_step(steps, name) :]
+        for path, source in self.spec.sources.items():
+            if source == name:
+                yield Broken(("spec", *path), source, "the name of an earlier job; give this one another metadata.name")
+            elif source in later_steps:
+                yield Broken(("spec", *path), source, "the name of an earlier job; move that step before this one")
 
     def with_quorum(self, quorum: int) -> FederatedJob:
         """Return the same job with an explicit quorum, so that it does not depend on the reader's default.

@@ -229,13 +229,14 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "that it names.",
             ),
             "InitialJobNotFound": Reason(
-                "The job of spec.model.initial.fromJob is not in the namespace, or was deleted before its model was "
-                "copied.",
-                "Correct the name, or create that job. If it was deleted and created again, delete this job too, and "
+                "The job of spec.model.initial.fromJob or spec.inputs, or the study's previous step, is not in the "
+                "namespace, or was deleted before its results were copied.",
+                "Correct the name, or create that job. If the job of the initial model was created again, delete this "
+                "job too, and "
                 "submit it again.",
             ),
             "InitialJobUnusable": Reason(
-                "The job of spec.model.initial.fromJob has failed, or has no model that this job can use.",
+                "An earlier job that this one needs has failed, or has no results that this job can use.",
                 "Follow the message.",
             ),
             "NotResumable": Reason(
@@ -285,13 +286,14 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "`--base` for a base model.",
             ),
             "WaitingForJob": Reason(
-                "The job of spec.model.initial.fromJob is not complete yet. No deadline runs.",
+                "The job of spec.model.initial.fromJob or spec.inputs, or the study's previous step, is not complete "
+                "yet. No deadline runs.",
                 "Wait for that job.",
                 promise="This one then starts automatically.",
             ),
-            "CopyingModel": Reason("A pod copies the model of spec.model.initial.fromJob to the server's volume."),
+            "CopyingModel": Reason("A pod copies an earlier job's model or results to the server's volume."),
             "CopyFailed": Reason(
-                "The pod that copies the model of spec.model.initial.fromJob cannot start, or has failed. It is retried.",
+                "The pod that copies an earlier job's model or results cannot start, or has failed. It is retried.",
                 "Fix what the message names. If no node can mount the volumes of both jobs, download the model and use "
                 "spec.model.initial.path.",
             ),
@@ -731,7 +733,7 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Set spec.trainer.image to an image with a current fedjob, then `fedjob submit job.yaml --resume`.",
             ),
             "BaseUnavailable": Reason(
-                "The script has not started, because the site cannot provide the job's base model.",
+                "The script has not started, because the site cannot provide the job's base model or inputs.",
                 "Correct what the message names, then resume the job.",
             ),
             "SiteFailedByRule": Reason(

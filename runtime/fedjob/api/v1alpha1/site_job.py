@@ -26,6 +26,7 @@ from fedjob.api.v1alpha1.fields import (
     Timestamp,
     Uid,
 )
+from fedjob.api.v1alpha1.inputs import MOST_INPUTS, AssignedInput
 from fedjob.api.v1alpha1.job import EnvVar, Exchange, FailureRule, Resources, Scheduling
 from fedjob.api.v1alpha1.metadata import ObjectMetadata
 from fedjob.api.v1alpha1.privacy import Privacy
@@ -162,6 +163,13 @@ class SiteJobSpec(Part):
     base: AssignedBase | None = Field(
         default=None, exclude_if=lambda value: value is None, description="The job's base model. Default: none."
     )
+    inputs: tuple[AssignedInput, ...] | None = Field(
+        default=None,
+        strict=False,
+        max_length=MOST_INPUTS,
+        exclude_if=lambda value: value is None,
+        description="Results of earlier jobs that the script reads. Default: none.",
+    )
     deliver_model: bool | None = Field(
         default=None, description="Whether the job lets sites have its final model (spec.model.deliver). Default: true."
     )
@@ -199,8 +207,10 @@ class SiteJobSpec(Part):
 
     @property
     def scope(self) -> StudyScope | None:
-        """The jobs that one approval may cover, if the study declares them."""
-        return self.study.scope if self.study else None
+        """The jobs that one approval may cover, if the study declares them. A step stands for itself by default."""
+        if self.study is None:
+            return None
+        return self.study.scope or (StudyScope(max_jobs=1) if self.study.steps else None)
 
     @property
     def evaluate_only(self) -> bool:

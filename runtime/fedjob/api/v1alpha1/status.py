@@ -18,6 +18,7 @@ from fedjob.api.v1alpha1.fields import (
     Uid,
     Word,
 )
+from fedjob.api.v1alpha1.inputs import MOST_INPUTS, InputState
 
 ClaimName = Annotated[str, Field(max_length=253, title="text")]
 Amount = Annotated[str, Field(max_length=32, pattern=r"^[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?$", title="a number in quotes")]
@@ -494,6 +495,9 @@ class JobStatus(Status):
     )
     initial_model: InitialModelState | None = Field(
         default=None, description="The model of spec.model.initial.path or fromJob."
+    )
+    inputs: tuple[InputState, ...] | None = Field(
+        default=None, strict=False, max_length=MOST_INPUTS, description="The entries of spec.inputs."
     )
     adoption: Adoption | None = Field(default=None, description="The volume that the job has adopted, if any.")
     restored_claim: ClaimName | None = Field(

@@ -1,11 +1,12 @@
 """The description of a study, for the people who approve its job at a site."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Final
 
 from pydantic import Field
 
-from fedjob.api.v1alpha1.fields import Broken, ImageName, Part, Timestamp
+from fedjob.api.limits import STEPS
+from fedjob.api.v1alpha1.fields import Broken, ImageName, JobName, Part, Timestamp
 
 VARIABLE_FIELD: Final = (
     r"^(trainer\.env\.[A-Za-z_][A-Za-z0-9_]*|trainer\.command\[[1-9][0-9]{0,2}\]|workflow\.(seed|rounds|type)"
@@ -81,3 +82,21 @@ class Study(Part):
         description="The jobs that a site can approve at once. `--vary`, `--seeds` and `--baseline` fill it in. "
         "Default: each job needs its own approval.",
     )
+    steps: tuple[JobName, ...] | None = Field(
+        default=None,
+        strict=False,
+        min_length=2,
+        max_length=STEPS.value,
+        exclude_if=lambda value: value is None,
+        description="Names of the study's jobs, in order. Each waits for the one before it, and a site approves all at "
+        "once. A job of another name is a variant of the last. Filled in for a file with several jobs. Default: none.",
+    )
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        if self.steps and len(set(self.steps)) < len(self.steps):
+            yield Broken(("steps",), list(self.steps), "each name once")
+
+
+def find_step(steps: Sequence[str], job: str) -> int:
+    """Return the position of a job among the steps of its study, from 0. A series gives the last step other names."""
+    return steps.index(job) if job in steps else max(len(steps) - 1, 0)

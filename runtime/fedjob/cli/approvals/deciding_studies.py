@@ -31,7 +31,9 @@ def find_proposal(request: Request) -> tuple[StoredJob, Review, Terms] | None:
 
 def approve(request: Request, job: StoredJob, shown: Review, terms: Terms) -> int:
     """Approve a study, and return the exit code. Raises AnswerError."""
-    extent = f"up to {plural(terms.max_jobs, 'job')} until {terms.until:%Y-%m-%d}"
+    covered = [step.proposal or terms for step in shown.steps or (shown,)]
+    jobs = plural(sum(each.max_jobs for each in covered), "job")
+    extent = f"up to {jobs} until {max(each.until for each in covered):%Y-%m-%d}"
     if request.digest is None:
         _show(request, shown, "approve")
         confirm(f"Approve the study, {extent}, at site {shown.site}? The hub is told your user name.", "approved")

@@ -15,7 +15,7 @@ from ...base.text.formatting import plural, seconds_text
 from ...base.text.reveal import reveal
 from ...trust.approvals.extent import sum_charges
 from ...trust.approvals.history import Record
-from ...trust.approvals.proposal import Terms
+from ...trust.approvals.proposal import Terms, find_position
 from ...trust.approvals.review import Summary
 from ...trust.approvals.state import ACCEPTED, Submitter
 from ...trust.approvals.stored import StoredJob
@@ -58,7 +58,8 @@ def render_studies(studies: Sequence[Terms]) -> str:
         jobs = f"{each.used_jobs}/{each.max_jobs}"
         end = min(each.until, each.withdrawal.time) if each.withdrawal else each.until
         texts = _quote_all((each.by, each.ethics_reference, each.title))
-        rows.append([reveal(each.id), each.state, jobs, f"{end:%Y-%m-%d %H:%M}", *texts])
+        state = f"{each.state} ({each.step})" if each.step else each.state
+        rows.append([reveal(each.id), state, jobs, f"{end:%Y-%m-%d %H:%M}", *texts])
     return table.text(rows)
 
 
@@ -106,8 +107,9 @@ def _name_state(summary: Summary) -> str:
 def _describe_cost(summary: Summary, group: Sequence[StoredJob], policy: PolicySpec | None) -> str:
     if summary.cost is None:
         return "unknown" if summary.why_policy_unknown else "-"
-    if group and (total := sum_charges(group[0].spec, policy)) is not None:
-        return f"up to ε {shown(total)}"
+    steps = {find_position(job): job for job in reversed(group)}
+    if charges := [charge for job in steps.values() if (charge := sum_charges(job.spec, policy)) is not None]:
+        return f"up to ε {shown(sum(charges))}"
     return "unknown" if summary.cost.epsilon is None else f"ε {shown(summary.cost.epsilon)}"
 
 

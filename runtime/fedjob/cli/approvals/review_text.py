@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fedjob.base.text.formatting import bytes_text
@@ -14,13 +14,13 @@ from ...base.text.formatting import plural
 from ...base.text.reveal import split_lines
 from ...trust.approvals.changes import ChangedFile, Changes, Precedent
 from ...trust.approvals.cost import Cost
-from ...trust.approvals.review import Code, Data, Resources, Review, Variable
+from ...trust.approvals.review import Code, Data, Input, Resources, Review, Variable
 from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
 from ...trust.approvals.study import Description
 from ...trust.policy.budgets import rounded_up, shown
 from ...trust.policy.explanation import Finding
 from .page import Page
-from .study_text import add_terms
+from .study_text import add_steps, add_terms
 
 _SIGNS: Final = {"Kept": " ", "Removed": "-", "Added": "+"}
 _PLAIN_WORD: Final = re.compile("[A-Za-z0-9_@%+=:,./-]+")
@@ -34,23 +34,36 @@ _ONLY_ON_FULL_PAGE: Final = re.compile(
     r"trustDomain|job\.(name|namespace|uid)|site|sites|data|token|study\..+|workflow\.(type|rounds)"
     r"|trainer\.(image|command|env\[\d+\]|nodes|gpuType|resources\.(limits|requests)(\.\w+)?)"
     r"|privacy\.(secureAggregation|differential\.(unit|epsilon|delta))|base\.(name|revision|digest|size)"
+    r"|inputs\[\d+\]"
 )
 
 
 def render_review(review: Review, columns: int, *, is_full: bool) -> str:
     """Return the page of a job, which ends with its digest. is_full: with its files, and with nothing shortened."""
     page = Page(columns, is_full)
+    steps = review.steps or (review,)
     if is_full:
-        _add_files(page, review.code)  # first, so that the summary stays on the screen
+        _add_files(page, steps)  # first, so that the summary stays on the screen
+    for step in steps:
+        _add_step(page, step, has_study=step is steps[0])
+    if review.steps:
+        add_steps(page, review)
+    page.add_heading(f"Digest {review.digest}")
+    return "\n".join(page.lines)
+
+
+def _add_step(page: Page, review: Review, *, has_study: bool) -> None:
+    """Add a job. has_study: with the description of its study, which all steps share."""
     _add_job(page, review)
-    _add_study(page, review.study)
+    _add_study(page, review.study if has_study else None)
     if review.why_single:
         page.add_row("Approval", f"only for this job: {review.why_single}")
     _add_findings(page, review)
     _add_changes(page, review.state.decided, review.changes)
     _add_precedent(page, review.precedent)
-    _add_code(page, review.code, has_study=review.study_approval is not None)
+    _add_code(page, review.code, has_study=bool(review.study_approval and review.study_approval.is_pinned))
     _add_base(page, review.base)
+    _add_inputs(page, review.inputs)
     _add_access(page, review)
     _add_outbound(page, review)
     _add_cost(page, review)
@@ -58,21 +71,24 @@ def render_review(review: Review, columns: int, *, is_full: bool) -> str:
     _add_omissions(page, review)
     if review.study_approval is not None:
         add_terms(page, review.study_approval)  # last, so that it is on the screen beside the question
-    page.add_heading(f"Digest {review.digest}")
-    return "\n".join(page.lines)
 
 
-def _add_files(page: Page, code: Code) -> None:
-    for number, file in enumerate(code.files, 1):
-        page.add_heading(f"File {number} of {len(code.files)}")
+def _add_files(page: Page, steps: Sequence[Review]) -> None:
+    """Add each file once, although several steps have it."""
+    files = dict.fromkeys(file for step in steps for file in step.code.files)
+    for number, file in enumerate(files, 1):
+        page.add_heading(f"File {number} of {len(files)}")
         page.add_row("Name", file.name)
+        if len(steps) > 1:
+            page.add_row("Jobs", ", ".join(step.job for step in steps if file in step.code.files))
         for line_number, line in enumerate(split_lines(file.text), 1):
             page.add_code(" ", line_number, line)
 
 
 def _add_job(page: Page, review: Review) -> None:
     others = [site for site in review.sites if site != review.site]
-    page.add_heading("Job")
+    terms = review.study_approval
+    page.add_heading(f"Job, {terms.step}" if terms and terms.step else "Job")
     page.add_row("Name", f"{review.job} of the hub {review.hub}")
     page.add_rows("State", list(_describe_state(page, review.state)))
     if review.outage:
@@ -274,6 +290,18 @@ def _add_base(page: Page, base: Base | None) -> None:
     page.add_row("Size", f"{bytes_text(base.size_bytes)}, {base.source}")
     page.add_row("Files", "weights, configuration and tokenizer, verified against the digest")
     page.add_text(base.digest)
+
+
+def _add_inputs(page: Page, inputs: Sequence[Input]) -> None:
+    if not inputs:
+        return
+    page.add_heading("Inputs, which come from the hub")
+    for each in inputs:
+        page.add_row("Input", f"{each.name}: NOT VERIFIED: the hub claims the results of the job {each.job}")
+        if each.digest and each.size_bytes:
+            page.add_row("Size", f"{bytes_text(each.size_bytes)}, verified against the digest")
+            page.add_text(each.digest)
+    page.add_text("An input has statistics, tables or weights. No approval fixes them; the audit log has their digest.")
 
 
 def _add_access(page: Page, review: Review) -> None:

@@ -85,12 +85,19 @@ def manifest(
     from ...jobfile import JobFileError
 
     job = choose_job_file(job)
-    source = read_pinned(job, files, include, overrides, image)
+    sources = read_pinned(job, files, include, overrides, image)
     try:
-        document = one_file(source, image)
+        documents = [one_file(source, image) for source in sources]
     except JobFileError as e:
         refuse(str(e))
-    emit(document)
+    emit("---\n".join(documents))
+    for source in sources:
+        _note_uploads(job, source)
+    if any(map(needs_server_side, documents)):
+        say(f"{job}: too large for a client-side `kubectl apply`; use: kubectl apply --server-side", err=True)
+
+
+def _note_uploads(job: Path, source: Source) -> None:
     if source.model_path:
         upload_it = f"{program()} upload {source.job.metadata.name} {shlex.quote(str(source.model_path))}"
         say(f"{job}: once applied, the job waits for its initial model: {upload_it} -n NAMESPACE", err=True)
@@ -98,8 +105,6 @@ def manifest(
         folder = [str(source.base_path)] if source.base_path else []
         upload_it = f"{program()} upload {shlex.join([source.job.metadata.name, *folder])} --base"
         say(f"{job}: once applied, the job waits for its base model: {upload_it} -n NAMESPACE", err=True)
-    if needs_server_side(document):
-        say(f"{job}: too large for a client-side `kubectl apply`; use: kubectl apply --server-side", err=True)
 
 
 def submit(
@@ -139,6 +144,8 @@ def submit(
 
     Would every site run it? `fedjob submit job.yaml --check`
 
+    A file with several jobs is a study, whose steps each site approves at once.
+
     Three seeds, each with its baseline: `fedjob submit job.yaml --seeds 3 --baseline`
     """
     from ...jobfile.job_series import SeriesOptions
@@ -147,8 +154,8 @@ def submit(
         refuse("--check: does not start the job, so there is nothing for --watch")
     if check and resume:
         refuse("--check leaves a job suspended and --resume continues it; use one of them")
-    series = SeriesOptions(vary or (), seeds, baseline)
-    sources = _read_sources(job, files, include, overrides, series)
+    sources = _read_sources(job, files, include, overrides, SeriesOptions(vary or (), seeds, baseline))
+    series = sources[0].series
 
     async def work(cluster: Connection) -> int:
         from ...cluster.control.lifecycle import existing
@@ -216,14 +223,14 @@ def upload(
 
 def read_pinned(
     job: Path, files: list[str] | None, include: list[str] | None, overrides: list[str] | None, image: str | None
-) -> Source:
-    """Return a job with its code and the digest of its initial model. Exits with one line if a cluster cannot run it."""
+) -> list[Source]:
+    """Return a file's jobs with their code and the digests of their initial models. Exits if a cluster cannot run one."""
     from ...cluster.control.local_model import with_digest
     from ...jobfile.job_series import SeriesOptions
 
-    (source,) = _read_sources(job, files, include, overrides, SeriesOptions(), image)
+    sources = _read_sources(job, files, include, overrides, SeriesOptions(), image)
     try:
-        return with_digest(source)
+        return list(map(with_digest, sources))
     except JobRejected as e:
         refuse(str(e))
 

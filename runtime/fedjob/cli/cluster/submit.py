@@ -40,15 +40,20 @@ async def submit_all(cluster: Connection, submissions: Sequence[Submission], *, 
     jobs = await submit_series(cluster, submissions, resume=resume)
     if not resume:
         say(f"code   {code_text(submissions[0].document)}")
+    study = submissions[0].source.job.spec.study
+    earlier_steps = study.steps[:-1] if study and study.steps else ()
     failed = []
     for job in jobs:
         is_watched = watch and verdict(job) is None
         if has_failed(job) or (is_watched and await _watch(cluster, job) != 0):
             failed.append(job["metadata"]["name"])
+        if failed and failed[-1] in earlier_steps:  # the later jobs wait for it
+            break
 
     namespace = jobs[0]["metadata"]["namespace"]
     say(f"watch  {program()} get -n {namespace}")
-    say(f"report {program()} report {' '.join(each.name for each in submissions)} -n {namespace}")
+    for names in (*earlier_steps, " ".join(each.name for each in submissions[len(earlier_steps) :])):
+        say(f"report {program()} report {names} -n {namespace}")
     if failed:
         say(f"failed: {names_text(failed)}; to continue these, repeat the command with --resume", err=True)
     return 1 if failed else 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -15,7 +15,7 @@ from ...base.program import program
 from ...base.terminal import emit, say, say_error
 from ...cluster.errors import EXIT_USAGE
 from ...errors import FedJobError
-from ...jobfile import JobFileError, load, parse_override
+from ...jobfile import JobFileError, parse_override
 from ..cluster.options import Context, Kubeconfig, Namespace
 from ..cluster.runner import from_cluster, refuse
 from ..options import Output, OutputOption, Overrides
@@ -78,12 +78,14 @@ def build(
     What would go in? `fedjob image build job.yaml registry.example.com/team/digits --dry-run`
     """
     with _errors_as_lines():
+        from ...jobfile.job_series import load_jobs
         from . import build as steps
         from . import reference
         from .context import containerfile
         from .engine import Engine, working
 
-        target, parsed = reference.target(image), load(job, [parse_override(text) for text in overrides or []])
+        target = reference.target(image)
+        *earlier, parsed = load_jobs(job, [parse_override(text) for text in overrides or []])
         folder = job.resolve().parent
         found = steps.sources(parsed, folder, requirements or [], extra or [], include or [], max_mib * 2**20)
         if "namespace" in parsed.metadata.model_fields_set:
@@ -103,7 +105,7 @@ def build(
         return
     given = [*(("--set", text) for text in overrides or []), ("-n", namespace), ("--context", context)]
     options = [str(word) for pair in (*given, ("--kubeconfig", kubeconfig)) if pair[1] for word in pair]
-    _tell_usage(job, parsed, pushed, found.contents.files, namespace or "", options, output)
+    _tell_usage(job, [*earlier, parsed], pushed, found.contents.files, namespace or "", options, output)
 
 
 @contextmanager
@@ -122,7 +124,7 @@ def _errors_as_lines() -> Iterator[None]:
 
 def _tell_usage(
     path: Path,
-    job: FederatedJob,
+    jobs: Sequence[FederatedJob],
     image: str,
     files: Collection[str],
     namespace: str,
@@ -133,12 +135,13 @@ def _tell_usage(
     from ...local.workflow_files import read_siblings
     from . import usage
 
+    *earlier, job = jobs
     try:
         siblings = list(read_siblings(job.spec, path.parent))
     except FedJobError:  # `submit` names the missing file
         siblings = []
     trainer = usage.trainer_fields(job, image, files)
-    rule = usage.rule(job, trainer, namespace)
+    rule = usage.rule(job, trainer, namespace, earlier)
     submit = [*program().split(), "submit", str(path), *options, *usage.submit_options(job, trainer, siblings)]
     if output == "json":
         result = {"image": image, "digest": image.partition("@")[2], "trainer": trainer, "rule": rule, "submit": submit}

@@ -27,25 +27,35 @@ def trainer_fields(job: FederatedJob, image: str, files: Collection[str]) -> dic
     return {"image": image, "command": command} if in_image else {"image": image}
 
 
-def rule(job: FederatedJob, trainer: dict[str, Any], namespace: str) -> dict[str, Any]:
-    """Return the narrowest rule of a SitePolicy that matches the job with these fields of spec.trainer."""
-    spec = job.spec
+def rule(
+    job: FederatedJob, trainer: dict[str, Any], namespace: str, earlier: Sequence[FederatedJob] = ()
+) -> dict[str, Any]:
+    """Return the narrowest rule of a SitePolicy that matches the job with these fields of spec.trainer.
+
+    earlier: the steps of its study before it, which the rule matches too.
+    """
+    specs = [each.spec for each in (*earlier, job)]
+    programs = [*(each.spec.trainer.command for each in earlier), trainer.get("command", job.spec.trainer.command)]
+    variables = [variable for spec in specs for variable in spec.trainer.env]
+    workflows = list(dict.fromkeys(spec.workflow.type for spec in specs))
     repository, _, digest = trainer["image"].partition("@")
-    commands = dict.fromkeys((*trainer.get("command", spec.trainer.command), *site.args) for site in spec.sites)
-    sources = [variable.value_from for variable in spec.trainer.env if variable.value_from]
+    commands = dict.fromkeys(
+        (*program, *site.args) for program, spec in zip(programs, specs, strict=True) for site in spec.sites
+    )
+    sources = [variable.value_from for variable in variables if variable.value_from]
     fields = {
         "name": f"{job.metadata.name[:54].replace('.', '-')}-{digest[7:15]}",  # unique, also beside an earlier build's
         "from": {"namespaces": [namespace]} if namespace else None,
         "images": [{"repository": repository, "digests": [digest]}],
         "commands": [list(command) for command in commands],
-        "inlineCode": "Allow" if _has_inline_code(job) else None,
-        "workflows": None if spec.workflow.type in DEFAULT_WORKFLOWS else [spec.workflow.type],
-        "env": [variable.name for variable in spec.trainer.env],
+        "inlineCode": "Allow" if any(map(_has_inline_code, (*earlier, job))) else None,
+        "workflows": None if set(workflows) <= set(DEFAULT_WORKFLOWS) else workflows,
+        "env": list(dict.fromkeys(variable.name for variable in variables)),
         "secrets": sorted({source.secret_key_ref.name for source in sources if source.secret_key_ref}),
         "configMaps": sorted({source.config_map_key_ref.name for source in sources if source.config_map_key_ref}),
     }
     return {name: value for name, value in fields.items() if value} | {
-        "data": sorted({site.data for site in spec.sites if site.data})
+        "data": sorted({site.data for spec in specs for site in spec.sites if site.data})
     }
 
 

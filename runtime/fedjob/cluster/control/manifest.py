@@ -16,7 +16,7 @@ import yaml
 from ...api import FederatedJob
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
-from ...jobfile import Override, default_image, defaults, delta, load, synthetic_data, validate
+from ...jobfile import default_image, defaults, delta, synthetic_data, validate
 from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
 from ...jobfile.load import dumped
@@ -54,20 +54,13 @@ class Source:
         return self.model_path is not None or self.job.spec.model.base is not None
 
 
-def parsed(
-    path: Path, patterns: Sequence[str], overrides: Sequence[Override] = (), include: Sequence[str] = ()
-) -> Source:
-    """Load a job file and its code. patterns: globs of files to include; without one, see `_code`.
+def with_code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Sequence[str]) -> Source:
+    """Return a job with the code beside its file.
 
-    overrides: fields of the job file to change. include: globs of files to add to the others.
+    patterns: globs of files to include; without one, see `_code`. include: globs of files to add to the others.
 
     Raises JobFileError for an invalid file, JobRejected for a job that a cluster cannot run as it is.
     """
-    return with_code(load(path, overrides), path, patterns, include)
-
-
-def with_code(job: FederatedJob, path: Path, patterns: Sequence[str], include: Sequence[str]) -> Source:
-    """Return a job with the code beside its file. Arguments and errors are those of `parsed`."""
     try:
         synthetic_data.check_for_cluster(job.spec)
     except ConfigError as e:

@@ -32,12 +32,13 @@ def read_sources(
     series = plan_series(text, str(path), overrides, options)
     sources = [with_code(member.job, path, files, include) for member in series.members]
     warnings = check_code(sources, image)
-    for line in (*(series.describe() if options else ()), *omissions(sources[0], image), *warnings):
+    is_series = bool(options or series.earlier_steps)
+    for line in (*(series.describe() if is_series else ()), *omissions(sources[0], image), *warnings):
         notify(line)
     tell_once = functools.cache(notify)
     # After the checks, as a download may take long.
     sources = [_pin_base(source, tell_once) for source in sources]
-    if not options:
+    if not is_series:
         return sources
     from .local_model import with_digest  # loads numpy
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 from typing import Any
 
+from ...api.v1alpha1.study import find_step
 from ...base.text.formatting import plural
 from ...errors import ConfigError, ExportError
 from ...jobfile import validate
@@ -33,8 +34,9 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
     for document, before in jobs:
         if before is not None:
             _keep_scope(document, before)
-    if len(jobs) > 1 and new and not _read_scope(new[0]):
-        _add_scope(documents, new, series)
+    steps = [[each for each in documents if _find_step(each) == step] for step in sorted({*map(_find_step, new)})]
+    for variants in steps if len(jobs) > 1 else ():
+        _add_scope(variants, [each for each in variants if each in new], series)
 
     # A job that stands still may continue with a corrected image.
     stopped = [document for document, before in jobs if before and is_stopped(before)]
@@ -45,9 +47,10 @@ async def complete_studies(cluster: Connection, jobs: Sequence[tuple[Document, R
     for name, field in list_outliers([validate(each) for each in scoped]):
         notify(f"study   {name} has a {field} outside spec.study.scope, so it needs its own approval")
     if len(new) > 1 and scoped:
-        approvals = count_approvals([validate(each) for each in new], default_image or DEFAULT_IMAGE)
+        by_step = [[validate(each) for each in variants if each in new] for variants in steps]
+        approvals = max(count_approvals(variants, default_image or DEFAULT_IMAGE) for variants in by_step)
         notify(f"study   {plural(approvals, 'approval')} for {len(new)} jobs, at each site that approves studies")
-        if validate(new[0]).spec.workflow.find_threshold():
+        if any(len(variants) > 1 and variants[0].spec.workflow.find_threshold() for variants in by_step):
             notify("study   comparing their results can single out a record, so sites by default review each job")
 
 
@@ -59,6 +62,10 @@ def is_stopped(job: Raw) -> bool:
 
 def _read_scope(job: Raw) -> dict[str, Any]:
     return (job["spec"].get("study") or {}).get("scope") or {}
+
+
+def _find_step(job: Raw) -> int:
+    return find_step((job["spec"].get("study") or {}).get("steps") or (), job["metadata"]["name"])
 
 
 def _keep_scope(document: Document, before: Raw) -> None:
@@ -73,6 +80,8 @@ def _keep_scope(document: Document, before: Raw) -> None:
 
 
 def _add_scope(documents: Sequence[Document], new: Sequence[Document], title: str) -> None:
+    if _read_scope(new[0]):
+        return
     declared = declare_scope([validate(each) for each in documents])
     for document in new:
         spec = document["spec"]
@@ -86,16 +95,19 @@ async def _pin_images(documents: Sequence[Document], default_image: str) -> None
         if is_pinned(image):
             continue
         if image not in pinned:
-            pinned[image] = await asyncio.to_thread(_pin, image)
+            is_needed = any(_read_scope(each)["maxJobs"] > 1 for each in documents)
+            pinned[image] = await asyncio.to_thread(_pin, image, is_needed=is_needed)
         if pinned[image]:
             _read_scope(document)["pinnedImage"] = pinned[image]
 
 
-def _pin(image: str) -> str:
-    """Return an image with the digest of its tag; "" after reporting why that is unknown."""
+def _pin(image: str, *, is_needed: bool) -> str:
+    """Return an image with the digest of its tag; "" if that is unknown. is_needed: report why, as sites require it."""
     try:
         return f"{image}@{_find_digest(image)}"
     except (ConfigError, ExportError) as e:
+        if not is_needed:
+            return ""
         remedy = "add @sha256:DIGEST to spec.trainer.image, or have the hub set runtimeImage.digest"
         if _IN_A_REGISTRY.fullmatch(image):
             remedy = f"for a private registry, install fedjob[oci] and run `docker login`; or {remedy}"

@@ -8,6 +8,7 @@ from typing import Any
 
 from ...api import FederatedJob, SiteJobSpec
 from ...api.v1alpha1.study import MOST_VALUE_CHARACTERS, MOST_VALUES, MOST_VARIATIONS
+from ...base.text.formatting import names_text
 from ...trust.approvals import scope
 from ...trust.policy.assignment import DEFAULT_HUB, DEFAULT_IMAGE, imagined
 
@@ -39,6 +40,18 @@ def list_outliers(jobs: Sequence[FederatedJob]) -> list[tuple[str, str]]:
     """Return the job and the field of each value that the job's own scope does not allow."""
     assignments = (each for of_site in _assign(jobs, DEFAULT_IMAGE) for each in of_site)
     return sorted({(each.job.name, field) for each in assignments for field in scope.list_undeclared(each)})
+
+
+def explain_uncovered_types(job: FederatedJob) -> str:
+    """Return a warning about the workflows that a job's scope lists, but that no approval of it covers; "" if none."""
+    assignment = imagined(job, job.spec.sites[0].name, "default", DEFAULT_HUB, DEFAULT_IMAGE)
+    types = scope.list_uncovered_types(assignment)
+    if not types:
+        return ""
+    return (
+        f"spec.study.scope.vary: an approval of this job does not cover the workflow {names_text(types)}, which sends "
+        "other data; for one approval of several steps, put their jobs in one file"
+    )
 
 
 def _count_at_site(assignments: Sequence[SiteJobSpec]) -> int:

@@ -83,12 +83,12 @@ async def fetch_records(volume: Volume, folder: Path) -> None:
     _write_job(job, folder)
 
 
-async def fetch_record(volume: Volume, path: Path) -> bool:
-    """Replace a file with the one of its name on the volume. Return False if the volume has none."""
+async def fetch_record(volume: Volume, path: Path, name: str = "") -> bool:
+    """Replace a file with one of the run on the volume, by default of the same name. Return False if that has none."""
     part = part_of(path, "record")
     part.unlink(missing_ok=True)  # of an earlier state of the job
     try:
-        await fetch(lambda offset: volume.read(path.name, offset), part, lambda *_: None)
+        await fetch(lambda offset: volume.read(name or path.name, offset), part, lambda *_: None)
     except NoSuchFile:
         part.unlink()
         return False

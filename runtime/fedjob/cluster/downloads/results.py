@@ -14,15 +14,19 @@ from functools import partial
 from pathlib import Path
 from uuid import UUID
 
+from ...api.v1alpha1.inputs import AssignedInput
 from ...api.v1alpha1.names import RUN_FOLDER
 from ...base.files import atomic_write, exists
 from ...errors import StateError
+from ...pretrained.inputs import INPUT_FILES
 from ...results.export.run_adapters import complete_adapters
 from ...results.report.page import write_reports
+from ...results.run_folder import write_inputs
 from ...server.state import formats
 from ...telemetry.records import (
     HISTORY_FILE,
     IMAGES_FILE,
+    INPUTS_FOLDER,
     SITE_MODELS_FOLDER,
     STATISTICS_FILE,
     STATUS_FILE,
@@ -69,6 +73,7 @@ async def download_results(cluster: Connection, job: Raw, output: Path | None, i
             async with Volume(cluster, job, image) as volume:
                 await fetch_records(volume, folder)
                 await fetch_record(volume, folder / STATISTICS_FILE)
+                await _fetch_inputs(volume, folder)
                 models = await _fetch_models(volume, folder)
             for model in models:
                 await asyncio.to_thread(_write_twins, model)
@@ -88,8 +93,23 @@ async def download_for_export(cluster: Connection, job: Raw, image: str, *, best
     folder = _prepare_folder(job, None)
     async with _lock_folder(folder), Volume(cluster, job, image) as volume:
         await fetch_records(volume, folder)
+        await _fetch_inputs(volume, folder)
         await _fetch_global_model(volume, folder, best=best)
     return folder
+
+
+async def _fetch_inputs(volume: Volume, folder: Path) -> None:
+    """Download the job's inputs with their digests, by which an export verifies them."""
+    fields = AssignedInput.model_fields.values()
+    stated = volume.job["status"].get("inputs") or ()
+    inputs = [AssignedInput.model_validate({field.alias: each.get(field.alias) for field in fields}) for each in stated]
+    for each in inputs:
+        (folder / INPUTS_FOLDER / each.name).mkdir(parents=True, exist_ok=True)
+        for file in INPUT_FILES:
+            name = f"{INPUTS_FOLDER}/{each.name}/{file}"
+            await fetch_record(volume, folder / name, name)
+    if inputs:
+        write_inputs(folder, inputs)
 
 
 def _prepare_folder(job: Raw, output: Path | None) -> Path:

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Final
 
 from ...trust.approvals import answers, scope
-from ...trust.approvals.proposal import NoProposalError, find_terms, propose
+from ...trust.approvals.proposal import NoProposalError, find_terms, join_digests, propose_steps
 from ...trust.approvals.register import Register, StudyApproval, Withdrawal, reduce
 from ...trust.approvals.review import summarize
 from ...trust.approvals.state import read_decision
@@ -33,21 +33,27 @@ class WithdrawalResult:
 
 
 async def approve(site: Site, job: StoredJob, digest: str, by: str | None) -> StudyApproval:
-    """Approve the study that a job stands for. digest: of the proposal that was shown. Raises AnswerError."""
+    """Approve the study that a job stands for, and return the approval of its first waiting step.
+
+    digest: of the proposal that was shown. Raises AnswerError.
+    """
     policy = await site.get_policy()
     for _ in range(_TRIES):
         current = await reread_job(site, job)
+        others = [each async for each in site.list_jobs() if each.has_scope]
         register = await site.read_studies()
         try:
-            proposal = propose(current, policy.spec, register, site.read_time()) if current else None
+            proposals = propose_steps(current, others, policy.spec, register, site.read_time()) if current else {}
         except NoProposalError:
-            proposal = None
-        if proposal is None or proposal.digest != digest:
+            proposals = {}
+        if join_digests(proposals.values()) != digest:
             raise _explain_change(job, current, register, site.read_time())
-        approval = proposal.approval.model_copy(update={"by": answers.shorten_name(by)})
-        extended = register.add(approval)
-        if extended is not None and await site.write_studies(extended):
-            return approval
+        approvals = [each.approval.model_copy(update={"by": answers.shorten_name(by)}) for each in proposals.values()]
+        extended = register.add(*approvals)
+        if extended is None:
+            raise ClusterError("the site has no room for all steps of this study; withdraw another one")
+        if await site.write_studies(extended):
+            return approvals[0]
     raise ClusterError(_BUSY)
 
 

@@ -146,6 +146,8 @@ def _describe_lineage(run: Run) -> Iterator[str]:
         facts |= {label: value for label, value in stated.items() if value}
     if lineage.initial_model:
         facts["Initial model"] = lineage.initial_model.text
+    for each in lineage.inputs:
+        facts[f"Input {each.name}"] = f"the results of job {each.job}, in inputs/ (digest {str(each.digest)[:16]}…)"
     for role, image in job.images.items():
         facts[f"Image of the {role}"] = image
     yield "## Lineage"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import shutil
+import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -12,32 +14,38 @@ from pathlib import Path
 
 from ...errors import CodecError, ConfigError, StateError
 from ...model.description import Description
+from ...telemetry.records import INPUTS_FOLDER, LINEAGE_FILE
 from ...transport.objects.adapter_files import described, write_adapter
+from ...transport.objects.tensor_file import file_digest
 from ...transport.objects.tokenizer_files import list_names
 from ...transport.objects.xgboost_file import write_xgboost
-from .card import Run
+from .card import CARD_FILE, Run
 from .lineage import Lineage, identify_base
 from .local_base import complete_adapter, find_base
 from .source import MODEL_FILE, XGBOOST_FILE
 
 Tell = Callable[[str], None]
+_STDERR = 2
 _LEFT_AT_SITES = ("TensorsNotExchanged", "TensorsNotIncluded")  # as warnings, only in runs of fedjob 0.5 and earlier
 
 
 @dataclass(frozen=True)
 class Options:
-    """The options of `fedjob export` for a Hugging Face model. destination: the directory; None for a registry."""
+    """The options of `fedjob export` that change its files. destination: the directory; None for a registry."""
 
     merge: bool = False
     raw: bool = False
     base: Path | None = None
     files: Path | None = None
     destination: Path | None = None
+    converter: Path | None = None
 
     def check(self) -> None:
         """Raise ConfigError for options that no job can satisfy."""
         if self.raw and (self.merge or self.base or self.files):
             raise ConfigError("--raw excludes --merge, --base and --files")
+        if self.converter and not self.converter.is_file():
+            raise ConfigError(f"--convert: {self.converter} is not a file; name a Python script")
         if self.base and not self.base.is_dir():
             raise ConfigError(f"--base: {self.base} is not a folder")
         if self.files and not (list_names(self.files) or any(self.files.glob("*config.json"))):
@@ -60,6 +68,10 @@ def prepare(run: Run, model: Path, options: Options, tell: Tell) -> Iterator[Con
         folder = Path(temporary)
         try:
             lineage = _write_files(run, model, options, folder, tell)
+            if lineage.inputs:
+                shutil.copytree(model.parent / INPUTS_FOLDER, folder / INPUTS_FOLDER)
+            if options.converter:
+                _run_converter(options.converter, model, folder)
         except OSError as e:
             raise StateError(f"cannot convert the model in {folder}: {e.strerror}; set TMPDIR") from e
         others = {path.relative_to(folder).as_posix(): path for path in sorted(folder.rglob("*")) if path.is_file()}
@@ -86,6 +98,24 @@ def _write_files(run: Run, model: Path, options: Options, folder: Path, tell: Te
     else:
         write_xgboost(model, folder / XGBOOST_FILE)
     return run.lineage
+
+
+def _run_converter(script: Path, model: Path, folder: Path) -> None:
+    """Let the user's script add files to the export. It gets a copy of the model, so that it cannot harm the run."""
+    if not (folder / MODEL_FILE).exists():
+        shutil.copyfile(model, folder / MODEL_FILE)
+    given = {path: file_digest(path) for path in folder.rglob("*") if path.is_file()}
+    # Its output goes to stderr, as the command's own is the reference of the export.
+    exit_code = subprocess.run([sys.executable, script.absolute(), folder], stdout=_STDERR, check=False).returncode
+    if exit_code:
+        raise ConfigError(f"--convert: {script} has failed with exit code {exit_code}, so nothing was exported")
+    changed = [path for path, digest in given.items() if not path.is_file() or file_digest(path) != digest]
+    changed += [path for path in (folder / LINEAGE_FILE, folder / CARD_FILE) if path.exists()]
+    if changed:
+        name = changed[0].relative_to(folder)
+        raise ConfigError(
+            f"--convert: {script} has written or removed {name}, which is fedjob's; let it only add files"
+        )
 
 
 def _read_description(model: Path) -> Description:

@@ -7,11 +7,12 @@ code, arguments and variables, as well as the metrics and numbers of examples of
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from ...api import FederatedJob
 from ...api.v1alpha1.base_model import Base
+from ...api.v1alpha1.inputs import AssignedInput
 from ...telemetry.records import InitialModel, Metrics, RoundRecord, SiteData, to_json
 
 
@@ -84,10 +85,14 @@ class Lineage:
     metrics: Metrics
     initial_model: InitialModel | None = None
     base_model: Pretrained | None = None
+    inputs: tuple[AssignedInput, ...] = ()
 
     def document(self) -> str:
         """Return the text of lineage.json."""
-        fields = to_json(self)
+        fields = to_json(replace(self, inputs=()))
+        fields["inputs"] = [each.model_dump() for each in self.inputs]
+        if not self.inputs:
+            del fields["inputs"]
         if self.base_model is None:
             del fields["baseModel"]
         return json.dumps(fields, indent=2) + "\n"
@@ -113,6 +118,7 @@ class Lineage:
             "initial.job.name": initial.job,
             "initial.job.uid": initial.job_uid,
             "initial.object": initial.object,
+            "inputs": ",".join(f"{each.name}={each.job}@{each.digest}" for each in self.inputs),
             "workflow": self.workflow,
             "rounds": str(self.rounds),
             "sites": ",".join(site.name for site in self.sites),

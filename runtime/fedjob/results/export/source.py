@@ -13,14 +13,18 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from ...errors import StateError
+from ...api import JobSpec
+from ...api.v1alpha1.inputs import AssignedInput
+from ...errors import ConfigError, StateError
 from ...jobfile import JobFileError
 from ...jobfile.load import load_stored
+from ...pretrained import inputs
 from ...server.state import formats
 from ...telemetry.records import (
     BEST_FILE,
     HISTORY_FILE,
     IMAGES_FILE,
+    INPUTS_FOLDER,
     STATUS_FILE,
     BestModel,
     JobRef,
@@ -29,6 +33,7 @@ from ...telemetry.records import (
     read_status,
 )
 from ...transport.objects.tensor_file import file_digest
+from ..run_folder import read_inputs
 from .card import Run
 from .lineage import Job, Lineage, Model, derive
 
@@ -103,6 +108,7 @@ def read_run(folder: Path, progress: Callable[[int, int], None], *, best: bool =
             derive(lineage.job, model, resource, earlier, status.initial_model), metrics={chosen.metric: chosen.value}
         )
     has_privacy_history = records_changes or status.job.attempt == 1
+    lineage = replace(lineage, inputs=_verify_inputs(folder, resource.spec))
     return Run(lineage, resource.spec, status, history, best, has_privacy_history)
 
 
@@ -119,6 +125,18 @@ def named_as_model(model: Path) -> Iterator[Path]:
         except OSError:  # a file system without links
             shutil.copyfile(model, named)
         yield named
+
+
+def _verify_inputs(folder: Path, spec: JobSpec) -> tuple[AssignedInput, ...]:
+    try:
+        pinned = tuple(read_inputs(folder))
+        if len(pinned) != len(spec.inputs or ()):
+            raise ConfigError(f"{folder}: lacks the record of the job's inputs; restore it, or download the job again")
+        for each in pinned:
+            inputs.verify(folder / INPUTS_FOLDER / each.name, each.digest)
+    except ConfigError as e:
+        raise StateError(str(e)) from e
+    return pinned
 
 
 def _verified(model: Blocks, digest: str) -> Model:

@@ -34,7 +34,7 @@ from ...trust.security.handshake_log import log_refusals
 from ...trust.security.spiffe import Identity, spiffe
 from .. import EXIT_INTERRUPTED, EXIT_SOFTWARE
 from . import sums
-from .relayed_base import relay_base
+from .relayed_base import relay_bundles
 from .service import AggregatorService
 from .spool import Spool
 from .uplink import Uplink
@@ -77,7 +77,7 @@ async def _run(config: ServerConfig, address: str, number: int) -> None:
     uplink = Uplink(address, number, watcher.current)
     sites = [site for site, at in spec.aggregator_of.items() if at == number]
     spool = Spool(config.state, sites, {OFFER.name: OFFER, **WORKFLOWS[spec.workflow.type].task_kinds}, uplink)
-    service = AggregatorService(spool, uplink, config.uid, config.trust_domain, relay_base(spec.model.base, uplink))
+    service = AggregatorService(spool, uplink, config.uid, config.trust_domain, relay_bundles(config, uplink))
     calls, loop = OpenCalls(), asyncio.get_running_loop()
 
     def revoke(revoked: Sequence[str]) -> None:

@@ -1,11 +1,11 @@
-"""The base model at an aggregator, which has no disk for it, and asks the server for each chunk."""
+"""The base model and the inputs at an aggregator, which has no disk for them, and asks the server for each chunk."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...api.v1alpha1.base_model import Base
+from ...api.config import ServerConfig
 from ...tensors.safetensors import Layout
 from ...transport.objects.chunks import Range
 from ...transport.objects.tensor_file import TensorFile
@@ -31,8 +31,10 @@ class _RelayedBase(TensorFile):
             raise NotThere(str(e)) from e
 
 
-def relay_base(base: Base | None, uplink: Uplink) -> TensorFile | None:
-    """Return the object that sites download, None for a job without a base model."""
-    if base is None or base.digest is None or base.size is None:
-        return None
-    return _RelayedBase(Path(), Layout(()), base.digest, b"", uplink, base.size)
+def relay_bundles(config: ServerConfig, uplink: Uplink) -> dict[str, TensorFile]:
+    """Return the objects that sites download before their scripts start, by digest."""
+    return {
+        each.digest: _RelayedBase(Path(), Layout(()), each.digest, b"", uplink, each.size)
+        for each in (config.job.spec.model.base, *config.inputs)
+        if each and each.digest and each.size
+    }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 
 from ...errors import TransportError
 from ...transport.objects.tensor_file import TensorFile
@@ -23,11 +23,11 @@ class AggregatorService(Transfers):
     """Implements `wire.server.Service` for the sites of a spool."""
 
     def __init__(
-        self, spool: Spool, uplink: Uplink, uid: str, trust_domain: str, base: TensorFile | None = None
+        self, spool: Spool, uplink: Uplink, uid: str, trust_domain: str, bundles: Mapping[str, TensorFile] | None = None
     ) -> None:
         super().__init__(spool, uid, trust_domain, lambda _: None)  # the server counts
         self._spool, self._uplink = spool, uplink
-        self._base = base
+        self._bundles = bundles or {}
 
     async def attend(self, peer: str | None, events: AsyncIterator[wire.Upward]) -> AsyncIterator[wire.Downward]:
         """Pass a site's control stream on to the server, until either ends it."""
@@ -73,7 +73,7 @@ class AggregatorService(Transfers):
         return wire.Receipt(upload=announce.upload, verdict=verdict)
 
     async def _find_object(self, site: str, digest: str) -> TensorFile | None:
-        if self._base is not None and digest == self._base.digest:
-            return self._base
+        if digest in self._bundles:
+            return self._bundles[digest]
         is_allowed = await asyncio.to_thread(self._spool.provide, site, digest)
         return await super()._find_object(site, digest) if is_allowed else None

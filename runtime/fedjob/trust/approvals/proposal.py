@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, time, timedelta
 from typing import Final, Literal
 
 from ...api import PolicySpec, SiteJobSpec
-from ...api.v1alpha1.study import StudyScope, Variation
+from ...api.v1alpha1.study import StudyScope, Variation, find_step
 from . import scope
 from .extent import describe_extent, sum_charges, sum_epsilon
 from .outbound import Statement, describe_outbound
@@ -63,7 +63,9 @@ class Terms:
     baseline: what differs about the outbound data of baselines; None without them. epsilon, delta: the greatest sums
     over all jobs; None without differential privacy. charge: the most that they take from a budget, if there is
     one. rounds: the most of one job. statements: the most that the jobs
-    can do, as sentences. For a proposal: digest, earlier, and the names of the SiteJobs that are waiting.
+    can do, as sentences. step: such as "step 2 of 3", if the study has steps; each has its own terms.
+    For a proposal: digest, earlier, and the names of the SiteJobs that are waiting, all for the steps that one decision
+    covers. steps: the SiteJobs that stand for those.
     """
 
     id: str
@@ -87,6 +89,13 @@ class Terms:
     digest: str | None = None
     earlier: str = ""
     waiting: tuple[str, ...] = ()
+    step: str = ""
+    steps: tuple[str, ...] = ()
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the image is named by a digest. Only that of a step without variants may lack one."""
+        return scope.is_pinned(self.image)
 
 
 def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: datetime) -> Proposal:
@@ -129,6 +138,32 @@ def propose(job: StoredJob, policy: PolicySpec | None, register: Register, now: 
     return Proposal(approval, digest, describe_last(register.list_versions(approval), now))
 
 
+def propose_steps(
+    job: StoredJob, others: Sequence[StoredJob], policy: PolicySpec | None, register: Register, now: datetime
+) -> dict[str, Proposal]:
+    """Return the approval of each waiting step of a job's study, in order, by the SiteJob that stands for it.
+
+    A study without steps has one. Raises as `propose` does.
+    """
+    own = propose(job, policy, register, now)
+    if not _list_steps(job):
+        return {job.name: own}
+    related = [each for each in filter(_is_waiting, others) if _identify_study(each) == _identify_study(job)]
+    found = {find_position(job): (job.name, own)}
+    for leader, *_ in _group_variants(related, policy, register, now).values():
+        proposal = propose(leader, policy, register, now)
+        approval = proposal.approval
+        if (approval.submitter, approval.issuer) == (own.approval.submitter, own.approval.issuer):
+            found.setdefault(find_position(leader), (leader.name, proposal))
+    return dict(found[position] for position in sorted(found))
+
+
+def join_digests(proposals: Collection[Proposal]) -> str:
+    """Return the digest by which a person approves all these steps."""
+    digests = [each.digest for each in proposals]
+    return digests[0] if len(digests) == 1 else hashlib.sha256(json.dumps(digests).encode()).hexdigest()
+
+
 def describe_last(versions: Sequence[StudyApproval], now: datetime) -> str:
     """Return what became of a study's last approval, so that an edit of the job cannot hide a withdrawal."""
     if not versions:
@@ -141,9 +176,23 @@ def group_by_study(
     jobs: Iterable[StoredJob], policy: PolicySpec | None, register: Register, now: datetime
 ) -> dict[str, list[StoredJob]]:
     """Return the waiting jobs that one approval would cover, by the name of the SiteJob that stands for them."""
+    waiting = list(filter(_is_waiting, jobs))
+    variants = _group_variants(waiting, policy, register, now)
+    groups = {}
+    for leader, *_ in sorted(variants.values(), key=lambda group: find_position(group[0])):
+        if leader.name in variants:
+            steps = propose_steps(leader, waiting, policy, register, now) if _list_steps(leader) else [leader.name]
+            groups[leader.name] = [job for step in steps for job in variants.pop(step, ())]
+    return groups
+
+
+def _group_variants(
+    jobs: Iterable[StoredJob], policy: PolicySpec | None, register: Register, now: datetime
+) -> dict[str, list[StoredJob]]:
+    """Return the waiting jobs that are within the scope of one job, which comes first, by the name of its SiteJob."""
     groups: dict[str, list[StoredJob]] = {}
     leaders: dict[str, list[StoredJob]] = defaultdict(list)
-    for job in sorted(filter(_is_waiting, jobs), key=lambda each: (_is_baseline(each), each.created, each.name)):
+    for job in sorted(jobs, key=lambda each: (_is_baseline(each), each.created, each.name)):
         alike = leaders[json.dumps(job.raw["spec"]["study"], sort_keys=True)]
         if leader := next((each for each in alike[:_MOST_COMPARISONS] if _covers(each, job, policy, now)), None):
             groups[leader.name].append(job)
@@ -167,11 +216,17 @@ def find_terms(
     if _is_waiting(job) and _is_baseline(job):
         for other in (each for each in waiting if not _is_baseline(each) and _covers(each, job, policy, now)):
             raise NoProposalError(f"it is a baseline; to decide on its whole study, open the job {other.job}")
-    proposal = propose(job, policy, register, now)
-    terms = describe(proposal.approval, policy, now)
-    names = {job.name, *(each.name for each in waiting if _covers(job, each, policy, now))}
+    proposals = propose_steps(job, waiting, policy, register, now)
+    leaders = [job, *(each for each in waiting if each.name in proposals and each.name != job.name)]
+    covered = {each.name for each in waiting for leader in leaders if _covers(leader, each, policy, now)}
+    terms = describe(proposals[job.name].approval, policy, now)
     return terms and replace(
-        terms, state="Proposed", digest=proposal.digest, earlier=proposal.earlier, waiting=tuple(sorted(names))
+        terms,
+        state="Proposed",
+        digest=join_digests(proposals.values()),
+        earlier=proposals[job.name].earlier,
+        waiting=tuple(sorted(covered | proposals.keys())),
+        steps=tuple(proposals) if terms.step else (),
     )
 
 
@@ -218,7 +273,13 @@ def describe(approval: StudyApproval, policy: PolicySpec | None, now: datetime) 
         charge=sum_charges(spec, policy),
         rounds=strongest.workflow.rounds,
         statements=describe_extent(spec, policy),
+        step=_name_step(spec),
     )
+
+
+def _name_step(spec: SiteJobSpec) -> str:
+    steps = spec.study.steps if spec.study else None
+    return f"step {find_step(steps, spec.job.name) + 1} of {len(steps)}" if steps else ""
 
 
 def _describe_range(variation: Variation) -> Range:
@@ -257,6 +318,21 @@ def _is_waiting(job: StoredJob) -> bool:
         return job.has_scope and is_open and (job.spec.approval is None or job.spec.approval.decision != "Denied")
     except UnreadableError:
         return False
+
+
+def _list_steps(job: StoredJob) -> tuple[str, ...]:
+    return (job.spec.study.steps if job.spec.study else None) or ()
+
+
+def find_position(job: StoredJob) -> int:
+    """Return the position of a job among the steps of its study, from 0."""
+    return find_step(_list_steps(job), job.spec.job.name)
+
+
+def _identify_study(job: StoredJob) -> object:
+    """Return what the steps of one study have in common."""
+    spec = job.spec
+    return spec.trust_domain, spec.job.namespace, spec.site, spec.study and spec.study.model_dump(exclude={"scope"})
 
 
 def _is_baseline(job: StoredJob) -> bool:

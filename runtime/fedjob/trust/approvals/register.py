@@ -212,10 +212,10 @@ class Register:
         own = (job for job in jobs if not job.is_remote and job.may_run)
         return [job for job in own if job.is_stopping or job.has_open_denial or self.must_stop(job, now)]
 
-    def add(self, approval: StudyApproval) -> Register | None:
-        """Return the register with a new approval, dropping ended ones to make room. None if there is no room."""
-        approvals = [*self.approvals, approval]
-        ended = [each for each in self.approvals if each.find_state(approval.time) != "Approved"]
+    def add(self, *added: StudyApproval) -> Register | None:
+        """Return the register with new approvals, dropping ended ones to make room. None if there is no room."""
+        approvals = [*self.approvals, *added]
+        ended = [each for each in self.approvals if each.find_state(added[0].time) != "Approved"]
         ended.sort(key=lambda each: each.withdrawal is not None)  # a withdrawal still stops jobs, so it goes last
         while sum(map(_measure, approvals)) > STUDY_APPROVALS.value:
             if not ended:

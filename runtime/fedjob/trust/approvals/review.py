@@ -11,6 +11,7 @@ from fedjob.trust.policy import bases
 from ...api import PolicySpec, SiteJobSpec, Study
 from ...api.v1alpha1.job import EnvVar
 from ...api.v1alpha1.site_job import AssignedTrainer
+from ...api.v1alpha1.study import find_step
 from ...base.text.reveal import count_hidden, split_lines
 from ..policy import explanation
 from ..policy.decision import Decision
@@ -112,6 +113,16 @@ class Base:
 
 
 @dataclass(frozen=True)
+class Input:
+    """The results of an earlier job, by the hub's word. digest, size_bytes: None until that job is complete."""
+
+    name: str
+    job: str
+    digest: str | None
+    size_bytes: int | None
+
+
+@dataclass(frozen=True)
 class Resources:
     """What the script's pods take. limits, requests: of each pod."""
 
@@ -134,6 +145,7 @@ class Review(Summary):
     earlier: what became of its study's last approval, if the job waits or must stop. last_study: that approval's ID.
     study_in_force: the ID of an approval of its study that has not ended.
     outbound: of the study's strongest job if this one stands for a study.
+    steps: the review of each step that its proposal covers, in order. other_steps: the names of the study's others.
     """
 
     rounds: int
@@ -155,6 +167,9 @@ class Review(Summary):
     last_study: str | None
     study_in_force: str | None
     base: Base | None = None
+    inputs: tuple[Input, ...] = ()
+    steps: tuple[Review, ...] = ()
+    other_steps: tuple[str, ...] = ()
 
     @property
     def proposal(self) -> Terms | None:
@@ -177,6 +192,27 @@ def review(
     register: Register | None = None,
 ) -> Review:
     """Return the full description of a job. others: the site's jobs. earlier: from its history. Raises UnreadableError."""
+    jobs = {each.name: each for each in (*others, job)}
+    own = _review_step(job, policy, now, others, earlier, register)
+    if own.proposal is None or not own.proposal.steps:
+        return own
+    leaders = [jobs[name] for name in own.proposal.steps]
+    steps = [own if each is job else _review_step(each, policy, now, others, earlier, register) for each in leaders]
+    assert job.spec.study is not None
+    names = job.spec.study.steps or ()
+    present = {find_step(names, each.spec.job.name) for each in leaders}
+    other_steps = (name for position, name in enumerate(names) if position not in present)
+    return replace(own, steps=tuple(steps), other_steps=tuple(other_steps))
+
+
+def _review_step(
+    job: StoredJob,
+    policy: StoredPolicy,
+    now: datetime,
+    others: Sequence[StoredJob],
+    earlier: Sequence[StoredJob],
+    register: Register | None,
+) -> Review:
     spec = job.spec
     trainer = pin_image(spec).trainer if job.is_judged and job.study_approval else spec.trainer
     undecided = decide_without_person(job, policy.spec, now)
@@ -209,6 +245,7 @@ def review(
         last_study=versions[-1].id if versions else None,
         study_in_force=register.find_in_force(job, now) if register else None,
         base=_describe_base(spec, policy.spec),
+        inputs=tuple(Input(each.name, each.job, each.digest, each.size) for each in spec.inputs or ()),
     )
 
 

@@ -94,6 +94,8 @@ def list_unfixed(spec: SiteJobSpec) -> list[str]:
     unfixed = []
     if spec.workflow.traits.has_model:
         unfixed.append("the initial model and all later global models")
+    if spec.inputs:
+        unfixed.append("the contents of the inputs, which come from the hub")
     if len(spec.all_sites) > 1:
         unfixed.append("the code, data and settings of the other sites")
     if spec.data is not None:
@@ -108,7 +110,12 @@ def allows_differencing(spec: SiteJobSpec) -> bool:
 
     No declared field has to vary for that: a script can choose its rows by the job's name, and data grows.
     """
-    return spec.workflow.find_threshold() is not None
+    return spec.workflow.find_threshold() is not None and not is_single(spec)
+
+
+def is_single(spec: SiteJobSpec) -> bool:
+    """Return whether an assignment is a step without variants, so that its approver reads all that may run."""
+    return bool(spec.study and spec.study.steps and spec.scope and spec.scope.max_jobs == 1 and not spec.scope.vary)
 
 
 def explain_prohibition(rule: Rule, spec: SiteJobSpec) -> str:
@@ -125,7 +132,7 @@ def explain_prohibition(rule: Rule, spec: SiteJobSpec) -> str:
 
 def explain_exclusion(spec: SiteJobSpec) -> str:
     """Return why an assignment with a scope cannot stand for its study; "" if it can."""
-    if not is_pinned(pin_image(spec).trainer.image):
+    if not (is_pinned(pin_image(spec).trainer.image) or is_single(spec)):
         return "its image has no digest, so the software could change between jobs"
     outside = list_undeclared(spec)
     return f"its {outside[0]} is outside the values that the study declares" if outside else ""
@@ -136,6 +143,17 @@ def list_undeclared(spec: SiteJobSpec) -> list[str]:
     values = read_values(spec)
     present = (each for each in _list_variations(spec) if each.field in values)
     return [each.field for each in present if not allows(each, values[each.field])]
+
+
+def list_uncovered_types(spec: SiteJobSpec) -> list[str]:
+    """Return the workflows that an assignment's study declares, but that its approval cannot cover."""
+    declared = [name for each in _list_variations(spec) if each.field == _TYPE for name in each.values or ()]
+    baseline = find_baseline(spec)
+    covered_types: set[str] = {spec.workflow.type, baseline.workflow.type} if baseline else {spec.workflow.type}
+    for name in set(declared) & set(DEFAULT_WORKFLOWS):
+        if _TYPE in read_values(spec) and _sends_the_same(spec, _with_values(spec, {_TYPE: name})):
+            covered_types.add(name)
+    return [name for name in declared if name not in covered_types]
 
 
 def is_pinned(image: str) -> bool:

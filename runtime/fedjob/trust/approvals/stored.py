@@ -98,7 +98,7 @@ class StoredJob:
     @property
     def has_scope(self) -> bool:
         """Whether its study declares the jobs that one approval may cover."""
-        return "scope" in (self.raw["spec"].get("study") or {})
+        return not {"scope", "steps"}.isdisjoint(self.raw["spec"].get("study") or {})
 
     @property
     def study_approval(self) -> str | None:

@@ -24,6 +24,7 @@ _DIGITS = 64  # a whole SHA-256: a job's author could search for two assignments
 _UNJUDGED: dict[str, Any] = {
     "approval": True,
     "deliver_model": True,  # as submitter
+    "inputs": {"__all__": {"digest", "size"}},  # unknown while a person approves the steps of a study
     "submitter": True,  # changes nothing that runs, and comes and goes with the versions of hub and site
     "suspend": True,
     "job": {"attempt"},

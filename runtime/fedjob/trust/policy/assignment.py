@@ -10,6 +10,7 @@ from fedjob import __version__
 from fedjob.api import FailurePolicy, FederatedJob, JobSpec, Site, SiteJobSpec
 
 from ...api.v1alpha1.base_model import AssignedBase, Base
+from ...api.v1alpha1.inputs import AssignedInput
 from ...api.v1alpha1.site_job import AssignedJob, AssignedRestarts, AssignedServer, AssignedTrainer
 
 # The defaults of the hub's chart, for a decision without a hub.
@@ -99,6 +100,8 @@ def _derive_fields(spec: JobSpec, site: str, default_image: str, forgiven: int) 
     }
     if spec.model.base is not None:
         fields["base"] = _derive_base(spec.model.base)
+    if spec.inputs:
+        fields["inputs"] = tuple(AssignedInput(name=each.directory, job=each.from_job) for each in spec.inputs)
     if spec.model.deliver is False:
         fields["deliver_model"] = False
     return fields

@@ -24,6 +24,7 @@ _CONTEXT: Final = "fedjob assignment 1\n"
 # fields added later.
 _UNSIGNED: Final[dict[str, Any]] = {
     "approval": True,
+    "inputs": {"__all__": {"job_uid", "digest", "size"}},
     "job": {"uid", "attempt", "earlier_rounds"},
     "restarts": {"forgiven"},
     "server": True,

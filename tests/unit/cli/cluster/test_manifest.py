@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from fedjob.cluster.control.manifest import addressed, code_text, left_behind, omissions, one_file, parsed
+from fedjob.cluster.control.manifest import addressed, code_text, left_behind, omissions, one_file
 from fedjob.cluster.errors import JobRejected
 from fedjob.jobfile import JobFileError, Override, load, loads, validate
+from harness.job_source import parsed
 
 JOB = """apiVersion: fedjob.dev/v1alpha1
 kind: FederatedJob

@@ -15,12 +15,13 @@ import yaml
 from safetensors.numpy import save
 
 from fedjob.cluster.control.local_model import with_digest
-from fedjob.cluster.control.manifest import one_file, parsed
+from fedjob.cluster.control.manifest import one_file
 from fedjob.cluster.errors import ClusterError, JobRejected, StreamCut
 from fedjob.cluster.volumes.upload import Damaged, LocalModel, Payload, send
 from fedjob.server import initial_file
 from fedjob.server.initial_file import BLOCK_BYTES, EXIT_CUT, EXIT_DAMAGED, NotArrived
 from fedjob.transport.objects.tensor_file import file_digest
+from harness.job_source import parsed
 
 GOOD = save({"w": np.ones(100, np.float32), "mask": np.array([0, -np.inf]), "least": np.array([np.inf])})
 

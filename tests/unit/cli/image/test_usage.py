@@ -8,8 +8,9 @@ from fedjob.api import PolicySpec
 from fedjob.cli.commands import app
 from fedjob.cli.image import usage
 from fedjob.cli.image.engine import build_failure
-from fedjob.cluster.control.manifest import addressed, parsed
+from fedjob.cluster.control.manifest import addressed
 from fedjob.jobfile import load, parse_override
+from harness.job_source import parsed
 
 BASE, DIGEST = "registry.example.com/fedjob-runtime:1", "sha256:" + "1" * 64
 JOB = """apiVersion: fedjob.dev/v1alpha1

@@ -50,6 +50,7 @@ def test_an_edit_replaces_only_the_processes_that_read_it_and_costs_no_restart(w
 
 def test_no_editable_field_is_forgotten():
     fixed_while_running = {"workflow", "trainer", "model", "server", "scheduling", "privacy", "accept", "study"}
+    fixed_while_running.add("inputs")
     commands = {"suspend", "resumeAfterAttempt", "submitter"}
     edited = {name for edit, _ in EDITS for name in (*edit, *edit.get("failurePolicy", ()))} | {"tracking"}
     fields = {field.alias for model in (JobSpec, FailurePolicy) for field in model.model_fields.values()}

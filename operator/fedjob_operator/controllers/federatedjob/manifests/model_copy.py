@@ -1,4 +1,4 @@
-"""Manifest of the Job that copies the final model of an earlier job to the volume of a server.  PURE
+"""Manifest of the Job that copies the final model or the results of an earlier job to the volume of a server.  PURE
 
 Its pod is like the server's, so that the namespace admits it, and a new volume is provisioned where the server can run.
 """
@@ -6,9 +6,11 @@ Its pod is like the server's, so that the namespace admits it, and a new volume 
 from __future__ import annotations
 
 from fedjob.api.helper_pod import probes_like, without_devices
+from fedjob.telemetry.records import INPUTS_FOLDER
 
 from .... import names
 from ....resources.initial_model import InitialModel
+from ....resources.observed import Raw
 from ....resources.plan import Create
 from ...common.manifests.meta import child
 from ...common.manifests.pod import base_variables, container, environment, mount, pod, template
@@ -16,13 +18,16 @@ from . import server
 from .server import ServerContext
 
 _SOURCE_FOLDER = "/var/lib/fedjob-source"
-_SOURCE = names.RUN_FOLDER.replace(names.STATE_FOLDER, _SOURCE_FOLDER) + "/model.safetensors"
+_SOURCE_RUN = names.RUN_FOLDER.replace(names.STATE_FOLDER, _SOURCE_FOLDER)
 
 
-def job(of: ServerContext, model: InitialModel, claim_uid: str) -> Create:
-    """Return the Job. Its digest changes with the model and the claim, so that its success counts only for these."""
+def job(of: ServerContext, model: InitialModel, claim_uid: str, earlier: Raw | None) -> Create:
+    """Return the Job. Its digest changes with the source and the claim, so that its success counts only for these.
+
+    earlier: the job that is copied from, which only the copy of a model can do without.
+    """
     tags = {**of.labels, names.ROLE_LABEL: names.COPY}
-    command = ["python", "-m", "fedjob.server.initial_file", "copy", names.INITIAL_FOLDER, model.digest, _SOURCE]
+    command = ["python", "-m", *_choose_program(model, earlier)]
     like = server.main_container(of)
     own = {
         **container(names.COPY, of.settings.server_image, command, without_devices(like["resources"])),
@@ -44,3 +49,13 @@ def job(of: ServerContext, model: InitialModel, claim_uid: str) -> Create:
     }
     notes = {names.CLAIM_ANNOTATION: claim_uid}
     return Create(child(names.JOB, f"{of.base}-copy", of.owner, tags, notes, spec=spec))
+
+
+def _choose_program(model: InitialModel, earlier: Raw | None) -> list[str]:
+    if not model.name:
+        source = f"{_SOURCE_RUN}/model.safetensors"
+        return ["fedjob.server.initial_file", "copy", names.INITIAL_FOLDER, model.digest, source]
+    assert earlier is not None
+    workflow_type = earlier["spec"]["workflow"].get("type", "")
+    target = f"{names.RUN_FOLDER}/{INPUTS_FOLDER}/{model.name}"
+    return ["fedjob.server.inputs", workflow_type, _SOURCE_RUN, target, names.TERMINATION_FILE]

@@ -68,6 +68,7 @@ class ServerContext:
     continued_after: int = 0  # see `PersistedState`
     oldest_client: tuple[int, int] | None = None  # see `ServerConfig`
     initial: InitialModel = NO_INITIAL_MODEL
+    inputs: tuple[InitialModel, ...] = ()
     owner_uid: str = ""  # metadata.uid, which differs from `uid` after an adoption; "" for the same
 
     @property
@@ -145,6 +146,7 @@ def config_map(of: ServerContext) -> Manifest:
         initial=Path(file) if initial is not None else None,
         base=Path(BASE_FILE) if job.spec.model.base is not None else None,
         initial_job_uid=of.initial.job_uid,
+        inputs=tuple(each.assigned for each in of.inputs),
         workflow_code=code_in(of.job.spec.trainer.files, of.job.spec.workflow),
         termination=Path(names.TERMINATION_FILE),
         report=_report(of),

@@ -46,6 +46,8 @@ def site_job(
         **requested(spec, site, of.settings.runtime_image, forgiven),
         **({"submitter": of.submitter} if of.submitter else {}),
     }
+    if of.inputs:
+        body["inputs"] = [each.assigned.model_dump(exclude_none=True) for each in of.inputs]
     tags = {**of.labels, names.ROLE_LABEL: names.CLIENT, names.SITE_LABEL: site}
     manifest = child(names.SITE_JOB, names.site_job(metadata.name, of.uid, site), of.owner, tags, spec=body)
     if namespace == metadata.namespace:

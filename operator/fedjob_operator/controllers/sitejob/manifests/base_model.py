@@ -1,21 +1,22 @@
-"""What a client's pod gets if its job has a base model.  PURE
+"""What a client's pod gets if its job has a base model or inputs.  PURE
 
-An init container from the site's own image downloads or verifies the model. It gets none of the job's files, variables
-or data. The script then mounts only that model's folder, read-only.
+An init container from the site's own image downloads or verifies them. It gets none of the job's files, variables or
+data. The script then mounts only their folders, read-only.
 """
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from fedjob.api import PolicySpec, SiteJobSpec, pod_resources
 from fedjob.api.base_orders import CACHE_FOLDER, FILES_FOLDER, Census, Orders
-from fedjob.api.config import BASE_VARIABLE, PROXY_VARIABLE
+from fedjob.api.config import BASE_VARIABLE, INPUTS_VARIABLE, PROXY_VARIABLE
 from fedjob.api.helper_pod import without_devices
 from fedjob.api.v1alpha1.base_model import AssignedBase
+from fedjob.api.v1alpha1.inputs import AssignedInput
 from fedjob.trust.policy import bases
 
 from .... import names
@@ -67,17 +68,36 @@ def add_base(pod: Mapping[str, Any], base: AssignedBase, policy: PolicySpec, set
     (client,) = made["containers"]
     place = _choose_place(base, policy)
     volume = _add_volume(made["volumes"], place, base.size)
-    image, secret = mirrored(settings.archive_image, policy.pods.image_mirrors)
-    if secret and {"name": secret} not in made.setdefault("imagePullSecrets", []):
-        made["imagePullSecrets"].append({"name": secret})
-
-    provider = _describe_provider(image, _write_orders(base, policy, place), client)
+    provider = _add_provider(made, policy, settings)
+    orders = _write_orders(base, policy, place).model_dump_json(exclude_defaults=True)
+    provider["command"] += ["--orders", orders, "--folder", names.BASE_MOUNT]
     provider["volumeMounts"].append(
         mount(volume, names.BASE_MOUNT, read_only=place.is_copy, sub_path=place.provider_path)
     )
-    made["initContainers"] = [provider]
     client["volumeMounts"].append(mount(volume, names.BASE_MOUNT, sub_path=place.script_path))
     client["env"] += environment({BASE_VARIABLE: names.BASE_MOUNT})
+    return made
+
+
+def add_inputs(
+    pod: Mapping[str, Any], inputs: Sequence[AssignedInput], kept_in: str, policy: PolicySpec, settings: Settings
+) -> dict[str, Any]:
+    """Return a pod spec whose script finds its inputs.
+
+    kept_in: the SiteJob's folder on the claim for state, "" without one. On a machine, containers share no emptyDir.
+    """
+    made = copy.deepcopy(dict(pod))
+    (client,) = made["containers"]
+    volume, folder = ("state", f"{kept_in}/inputs") if kept_in else ("inputs", "")
+    if not kept_in:
+        made["volumes"].append({"name": volume, "emptyDir": {}})
+    provider = _add_provider(made, policy, settings)
+    provider["command"] += ["--inputs", names.INPUTS_MOUNT]
+    for each in inputs:
+        provider["command"] += ["--input", each.model_dump_json()]
+    provider["volumeMounts"].append(mount(volume, names.INPUTS_MOUNT, read_only=False, sub_path=folder))
+    client["volumeMounts"].append(mount(volume, names.INPUTS_MOUNT, sub_path=folder))
+    client["env"] += environment({INPUTS_VARIABLE: names.INPUTS_MOUNT})
     return made
 
 
@@ -118,12 +138,19 @@ def _write_orders(base: AssignedBase, policy: PolicySpec, place: _Place) -> Orde
     )
 
 
-def _describe_provider(image: str, orders: Orders, client: Mapping[str, Any]) -> dict[str, Any]:
+def _add_provider(pod: dict[str, Any], policy: PolicySpec, settings: Settings) -> dict[str, Any]:
+    """Give a pod spec its only init container, unless it has that already, and return the container."""
+    image, secret = mirrored(settings.archive_image, policy.pods.image_mirrors)
+    if secret and {"name": secret} not in pod.setdefault("imagePullSecrets", []):
+        pod["imagePullSecrets"].append({"name": secret})
+    providers: list[dict[str, Any]] = pod.setdefault("initContainers", [_describe_provider(image, *pod["containers"])])
+    return providers[0]
+
+
+def _describe_provider(image: str, client: Mapping[str, Any]) -> dict[str, Any]:
     """Return the init container. With the script's resources, it adds nothing to the pod's and fits any LimitRange."""
     command = [
         "python", "-m", "fedjob.pretrained.provide",
-        "--orders", orders.model_dump_json(exclude_defaults=True),
-        "--folder", names.BASE_MOUNT,
         "--config", f"{names.CONFIG_FOLDER}/{names.CONFIG_FILE}",
         "--tls", names.TLS_FOLDER,
     ]  # fmt: skip

@@ -267,6 +267,9 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
     if at.spec.base is not None:
         made = base_model.request_disk(made, at.spec, at.shared_policy)
         made = base_model.add_base(made, at.spec.base, at.shared_policy, at.settings)
+    if at.spec.inputs:
+        kept_in = at.owner.name if at.policy.pods.state_claim else ""
+        made = base_model.add_inputs(made, at.spec.inputs, kept_in, at.shared_policy, at.settings)
     if at.spec.trainer.nodes > 1:
         made["subdomain"] = at.owner.name
     return _place(made, at)

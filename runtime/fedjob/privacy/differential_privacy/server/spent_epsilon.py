@@ -134,6 +134,8 @@ def _unmasked(spec: JobSpec) -> Iterator[str]:
 def _outside(spec: JobSpec) -> Iterator[str]:
     if spec.model.initial is not None and (earlier := spec.model.initial.from_job):
         yield f"what the initial model has learned from the same data in job {earlier}"
+    for each in spec.inputs or ():
+        yield f"what its input from job {each.from_job} tells about the same data"
     if not spec.privacy.withholds_metrics:
         yield "metrics, logged values, meta and texts of errors (metrics: Send)"
         if spec.best:

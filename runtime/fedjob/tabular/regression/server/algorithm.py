@@ -10,6 +10,7 @@ from ....api.v1alpha1.workflows.regression import Regression, RegressionOptions
 from ....base.text.absences import grouped
 from ....errors import JobFailed
 from ....telemetry.records import Comparison, Details, Missing, RoundRecord, Table
+from ....telemetry.table_csv import TABLES_FILE, write_csv
 from ....workflows import site_differences
 from ....workflows.peers import ServerPeers
 from ...comparison import add_coverage, publish_masked
@@ -127,3 +128,8 @@ def _report_omitted_sites(peers: ServerPeers, cohort: Cohort, fit: Fit) -> tuple
 def select_site_tables(history: Sequence[RoundRecord], site: str, _sites: Sequence[str]) -> Sequence[Table]:
     """Return the coefficients for a site of the fit, which has received them in every iteration."""
     return history[-1].details.tables if history and site in history[-1].contributors else ()
+
+
+def render_pooled_results(history: Sequence[RoundRecord], _sites: Sequence[str]) -> dict[str, str]:
+    """Return the coefficients as an input of a later job."""
+    return {TABLES_FILE: write_csv(history[-1].details.tables)}
