@@ -11,7 +11,7 @@ from data import LABEL, MEASUREMENTS, load
 from safetensors.numpy import load_file
 from sklearn.metrics import roc_auc_score
 
-JOB = yaml.safe_load(Path(__file__).with_name("job.yaml").read_bytes())["spec"]
+JOB = list(yaml.safe_load_all(Path(__file__).with_name("job.yaml").read_bytes()))[-1]["spec"]
 
 
 def central_scores(train, test):
@@ -26,7 +26,7 @@ def central_scores(train, test):
 def main(run, folder):
     sites = [site["name"] for site in JOB["sites"]]
     train, test = (pd.concat(parts, keys=sites) for parts in zip(*(load(folder, site) for site in sites), strict=True))
-    scale = model.pooled_scale(sites[0], train.loc[sites[0]])
+    scale = model.pooled_scale(run / "inputs")
     scores = pd.DataFrame(index=test.index)
     scores["pooled"] = central_scores(train, test)
     scores["federated"] = model.predict(load_file(run / "model.safetensors"), model.inputs(test, scale))

@@ -13,7 +13,7 @@ ENCODING = os.environ.get("DATA_ENCODING")  # for a site whose files are not in 
 LABEL = "disease"
 # These define the model, so they come from the schema, whichever codes a hospital has.
 INPUTS = [field for field in SCHEMA["fields"] if field["name"] not in ("id", LABEL)]
-MEASUREMENTS = [field["name"] for field in INPUTS if field["type"] == "number"]  # also in job-statistics.yaml
+MEASUREMENTS = [field["name"] for field in INPUTS if field["type"] == "number"]  # also in job.yaml
 CATEGORIES = {field["name"]: field["constraints"]["enum"] for field in INPUTS if field["type"] != "number"}
 
 

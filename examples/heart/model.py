@@ -13,21 +13,13 @@ RIDGE = 0.01
 INDICATORS = {f"{name}={code}": (name, code) for name, codes in CATEGORIES.items() for code in codes[1:]}
 
 
-def pooled_scale(site, train):
-    """Return the mean and standard deviation of each measurement over all hospitals, from the first job."""
-    remedy = "run job-statistics.yaml, and copy its statistics.json beside job.yaml"
-    if not (path := Path("statistics.json")).exists():
-        raise FileNotFoundError(f"no statistics.json; {remedy}")
-    statistics, scale = json.loads(path.read_bytes()), {}
+def pooled_scale(inputs):
+    """Return the mean and standard deviation of each measurement over all hospitals. inputs: the job's directory."""
+    statistics = json.loads(Path(inputs, "pooled", "statistics.json").read_bytes())
+    scale = {}
     for name in MEASUREMENTS:
         if not (overall := statistics.get(name, {}).get("overall")):
-            raise ValueError(
-                f'statistics.json has no pooled mean of "{name}"; see the features and warnings of its job'
-            )
-        own = statistics[name]["sites"].get(site, {"mean": np.nan})
-        left_out = [entry["site"] for entry in statistics[name]["leftOut"]]  # as it has too few values
-        if site not in left_out and not np.isclose(own["mean"], train[name].mean()):
-            raise ValueError(f'statistics.json describes other values of "{name}" than {site} has; {remedy}')
+            raise ValueError(f'the first job has no pooled mean of "{name}"; see its features and its report')
         scale[name] = overall["mean"], overall["variance"] ** 0.5
     return scale
 

@@ -12,9 +12,8 @@ FOLDS = 5
 
 def main():
     fedjob.init(model.initial())
-    site = fedjob.get_site_name()
-    train, test = data.load(os.environ["FEDJOB_DATA"], site)
-    scale = model.pooled_scale(site, train)
+    train, test = data.load(os.environ["FEDJOB_DATA"], fedjob.get_site_name())
+    scale = model.pooled_scale(os.environ["FEDJOB_INPUTS"])
     if "FOLD" in os.environ:  # cross-validation within the training patients; the test patients stay unseen
         held_out = fedjob.fold(train["id"], FOLDS) == int(os.environ["FOLD"])
         train, test = train[~held_out], train[held_out]

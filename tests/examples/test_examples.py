@@ -210,7 +210,8 @@ JOB_FILES = sorted(set(EXAMPLES.rglob("*.yaml")) - NOT_JOBS)
 def test_every_job_file_is_valid(path):
     from fedjob.api import FederatedJob
 
-    FederatedJob.model_validate(yaml.safe_load(path.read_text()))
+    for document in yaml.safe_load_all(path.read_text()):
+        FederatedJob.model_validate(document)
 
 
 def test_the_migrated_script_differs_only_in_its_import():

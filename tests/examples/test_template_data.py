@@ -16,12 +16,12 @@ from typer.testing import CliRunner
 from fedjob.api import config
 from fedjob.cli.commands import app
 from fedjob.cli.new.create import create
-from fedjob.cluster.control import manifest
 from fedjob.cluster.errors import JobRejected
 from fedjob.errors import ConfigError
 from fedjob.jobfile import load
 from fedjob.local import processes
 from fedjob.local.run import Run
+from harness.job_source import parsed
 from harness.templates import COMMON
 
 SYNTHETIC = [{"name": "TEMPLATE_DATA", "value": "synthetic"}]
@@ -161,13 +161,13 @@ def test_a_mix_of_real_and_synthetic_sites_is_neither_run_nor_submitted(other, e
     with pytest.raises(ConfigError, match=message):
         call_at_sites(load_data, [{"name": "a", "data": "cohort"}, {"name": "b", **other}], env, cohort=".")
     with pytest.raises(JobRejected, match=message):
-        manifest.parsed(Path("mine/job.yaml"), [])
+        parsed(Path("mine/job.yaml"), [])
 
 
 def test_data_beside_the_setting_is_refused_for_a_cluster_and_at_its_sites(monkeypatch):
     create("mine", "sklearn")
     with pytest.raises(JobRejected, match="remove the variable"):
-        manifest.parsed(write_job([{"name": "a", "data": "cohort"}], SYNTHETIC), [])
+        parsed(write_job([{"name": "a", "data": "cohort"}], SYNTHETIC), [])
     monkeypatch.setenv("TEMPLATE_DATA", "synthetic")
     monkeypatch.setenv("FEDJOB_DATA", ".")
     with pytest.raises(ValueError, match="remove TEMPLATE_DATA"):

@@ -19,9 +19,10 @@ import pytest
 from typer.testing import CliRunner
 
 import fedjob
-from fedjob import jobfile, testing
+from fedjob import testing
 from fedjob.api import Privacy
 from fedjob.cli.commands import app
+from fedjob.jobfile.job_series import load_jobs
 from harness import regression
 from harness.sources import ROOT
 
@@ -64,7 +65,8 @@ class Example:
 
     def __init__(self, name, top):
         self.name, self.tables, self.published = name, top / "tables", top / "published"
-        self.spec = jobfile.load("job.yaml").spec
+        self.steps = load_jobs(Path("job.yaml"))
+        self.spec = self.steps[-1].spec
         self.prepare = importlib.import_module("prepare")
         self.published.mkdir()
 
@@ -80,26 +82,21 @@ class Example:
         else:
             self.prepare.write(self.tables, self.publish(real=False))
 
-    def run(self, job="job.yaml"):
-        """Run a job as processes."""
-        return fedjob.run(job, data={self.spec.sites[0].data: self.tables})
-
-    def describe(self):
-        """Provide the statistics that the model needs, if any."""
-        if self.name == "heart":
-            shutil.copy(self.run("job-statistics.yaml").folder / "statistics.json", ".")
+    def run(self, **options):
+        """Run the jobs as processes."""
+        return fedjob.run("job.yaml", data={self.spec.sites[0].data: self.tables}, **options)
 
     def run_in_memory(self, script="train"):
         """Run two rounds of a script's job."""
         main = testing.Script(importlib.import_module(script).main)
-        workflow = jobfile.load("job.yaml" if script == "train" else "job-statistics.yaml").spec.workflow
+        workflow = self.steps[-1 if script == "train" else 0].spec.workflow
         workflow = workflow.model_copy(update={"rounds": 2})
         return testing.run(workflow, None, {site.name: main for site in self.spec.sites}, privacy=self.spec.privacy)
 
 
 @pytest.fixture
 def example(name, tmp_path, monkeypatch):
-    leftovers = shutil.ignore_patterns("runs", "statistics.json")
+    leftovers = shutil.ignore_patterns("runs")
     folder = shutil.copytree(ROOT / "examples" / name, tmp_path / name, ignore=leftovers)
     monkeypatch.chdir(folder)
     monkeypatch.syspath_prepend(folder)
@@ -141,9 +138,10 @@ def test_a_download_is_checked_or_says_which_file_to_get(example, file):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", LABELS)
-def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
+def test_a_file_from_a_spreadsheet_gives_the_same_model(example, monkeypatch):
     example.write_small()
-    example.describe()
+    if example.spec.inputs:
+        monkeypatch.setenv("FEDJOB_INPUTS", str(example.run(rounds=1).folder / "inputs"))
     clean = example.run_in_memory()
     assert clean.history[-1].metrics["auc"] > 0.75
 
@@ -153,16 +151,10 @@ def test_a_file_from_a_spreadsheet_gives_the_same_model(example):
     path.write_text(f"Export März\n\n{saved};;\n", encoding="utf-8-sig", newline="\r\n")
     assert example.run_in_memory().file == clean.file
 
-    if example.name == "heart":
-        rows[1:].to_csv(path)
-        with pytest.raises(ValueError, match='describes other values of "age" than hungary has'):
-            example.run_in_memory()
-
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize(("name", "column"), [("heart", "age"), ("credit", "limit"), ("fraud", "amount")])
 def test_a_wrong_file_names_site_and_column(example, name, column):
-    assert all(site.required for site in example.spec.sites)
     example.write_small()
     site, label = example.spec.sites[2].name, LABELS[name]
     rows = pd.read_csv(path := example.tables / f"{site}.csv")
@@ -234,7 +226,6 @@ def test_the_figures_of_the_readme(example, name):
         subprocess.run([sys.executable, "prepare.py", example.tables, *source], check=True)
     else:
         example.write_small()
-    example.describe()
     done = example.run()
     table = importlib.import_module("compare").main(done.folder, example.tables)
     assert (done.folder / f"{name}.png").stat().st_size > 10_000
@@ -278,7 +269,6 @@ def test_a_masked_regression_on_the_published_data_agrees_with_statsmodels(name,
 @pytest.mark.parametrize("name", ["heart"])
 def test_one_command_compares_five_folds_with_each_hospital_alone(example):
     example.prepare.write(example.tables, example.publish(REAL.exists()))
-    example.describe()
     series = ["--data", f"hospitals={example.tables}", "--vary", "trainer.env.FOLD=0,1,2,3,4", "--baseline"]
     subprocess.run([sys.executable, "-m", "fedjob.cli.main", "run", "job.yaml", *series], check=True)
     means = fedjob.compare("runs/heart-series-01").means
