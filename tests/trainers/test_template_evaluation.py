@@ -33,7 +33,7 @@ def load_script(tmp_path, monkeypatch):
         return runpy.run_path("train.py")
 
     yield load
-    for name in ("data", "site_data"):
+    for name in ("data", "site_data", "scans", "generate", "dicom_series"):
         sys.modules.pop(name, None)
 
 

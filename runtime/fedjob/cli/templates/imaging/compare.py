@@ -12,7 +12,9 @@ import fedjob
 AIR = -1024  # in Hounsfield units; scanners pad with lower values
 DIRECTIONS = ("right", "anterior", "superior")
 OF_FIRST_CLASS = ("first class, intensity", "first class, diameter (mm)")
+OF_LAST_CLASS = "last class, diameter (mm)"
 OF_TWO_CLASSES = ("last class, relative size", *(f"last class, offset {direction}" for direction in DIRECTIONS))
+OF_CLASSES = (*OF_FIRST_CLASS, OF_LAST_CLASS, *OF_TWO_CLASSES)
 
 
 def describe(case):
@@ -22,6 +24,7 @@ def describe(case):
     spacing = nib.affines.voxel_sizes(scan.affine)
     channels = select_channels(scan.image)
     row = {
+        "is labelled": scan.classes.any(),
         "modality": data.MODALITIES[0] if data.MODALITIES[0] in ("CT", "MR") else "other",
         "orientation": scan.orientation if scan.orientation in ("RAS", "LAS", "LPS") else "other",
         "finest spacing (mm)": round(spacing.min(), 4),
@@ -34,6 +37,8 @@ def describe(case):
     if first.any():
         intensity = channels[0][first].mean(dtype=np.float64)
         row.update(zip(OF_FIRST_CLASS, (intensity, measure_diameter(first, spacing)), strict=True))
+    if len(data.LABELS) > 2 and last.any():
+        row[OF_LAST_CLASS] = measure_diameter(last, spacing)
     if len(data.LABELS) > 2 and first.any() and last.any():
         row.update(zip(OF_TWO_CLASSES, relate(first, last, spacing), strict=True))
     return row
@@ -79,13 +84,17 @@ def relate(first, last, spacing):
 
 def main():
     fedjob.init()
+    described = [(case.patient, describe(case)) for case in data.find_cases()]
+    if not any(row["is labelled"] for _, row in described):
+        raise ValueError("all labels of this site are background; check them")
+
     # The thresholds count rows, so each patient has one: that of the last case.
-    rows = list({case.patient: describe(case) for case in data.find_cases()}.values())
-    columns = {name: [row.get(name) for row in rows] for name in (*rows[0], *OF_FIRST_CLASS, *OF_TWO_CLASSES)}
+    rows = list(dict(described).values())
+    columns = {name: [row.get(name) for row in rows] for name in (*rows[0], *OF_CLASSES)}
 
     # A mean needs minCount values besides the most frequent one. A class that is rarer here is not compared.
     min_count = fedjob.get_config()["workflow"]["options"]["minCount"]
-    for name in (*OF_FIRST_CLASS, *OF_TWO_CLASSES):
+    for name in OF_CLASSES:
         values, counts = np.unique([row[name] for row in rows if name in row], return_counts=True)
         if len(values) > 1 and counts.sum() - counts.max() < min_count:
             columns[name] = []

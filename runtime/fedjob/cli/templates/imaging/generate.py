@@ -39,7 +39,7 @@ def write_site(directory, labels, modalities, *, dicom=False):
     rng = np.random.default_rng(seed)
     for kind in ("imagesTr", "labelsTr"):
         (directory / kind).mkdir(parents=True, exist_ok=True)
-    (directory / MARKER).write_text("generate.py has written these scans.\n")
+    (directory / MARKER).write_text("generate.py has written these scans.\n", encoding="utf-8")
 
     for number in range(site.patients):
         name = f"case_{number:02}"

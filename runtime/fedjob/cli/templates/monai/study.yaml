@@ -9,6 +9,7 @@ spec:
   workflow:
     type: Statistics
     rounds: 1
+    roundTimeoutSeconds: 21600 # the sites read all their scans
     options:
       features: # see compare.py. The study stops if the sites' means exceed a bound.
         - {name: modality, categories: [CT, MR, other]}
@@ -19,6 +20,7 @@ spec:
         - {name: "dark voxels, intensity", maxDifference: 500} # CT that is not in Hounsfield units
         - {name: "first class, intensity", maxDifference: 700}
         - {name: "first class, diameter (mm)", maxRatio: 8} # spacing in another unit
+        - {name: "last class, diameter (mm)", maxRatio: 4} # an organ with a lesion's code
         - {name: "last class, relative size", maxDifference: 0.5} # swapped classes
         - {name: "last class, offset right", maxDifference: 0.5}
         - {name: "last class, offset anterior", maxDifference: 0.5}

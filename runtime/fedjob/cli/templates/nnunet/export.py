@@ -16,8 +16,8 @@ def main(export):
 
     directory = export / DATASET / f"nnUNetTrainer__{plan.manager.plans_name}__{CONFIGURATION}"
     (directory / "fold_0").mkdir(parents=True)
-    (directory / "plans.json").write_text(json.dumps(plan.plans, indent=2))
-    (directory / "dataset.json").write_text(json.dumps(plan.dataset, indent=2))
+    (directory / "plans.json").write_text(json.dumps(plan.plans, indent=2), encoding="utf-8")
+    (directory / "dataset.json").write_text(json.dumps(plan.dataset, indent=2), encoding="utf-8")
     checkpoint = {
         "network_weights": network.state_dict(),
         "trainer_name": "nnUNetTrainer",

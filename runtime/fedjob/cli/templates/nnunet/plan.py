@@ -32,7 +32,7 @@ class Plan:
     """plans, dataset: the contents of nnU-Net's plans.json and dataset.json. inputs: the job's directory of inputs."""
 
     def __init__(self, inputs):
-        pooled = json.loads(Path(inputs, "fingerprint", "statistics.json").read_text())
+        pooled = json.loads(Path(inputs, "fingerprint", "statistics.json").read_bytes())
         if not pooled["cases"]["overall"]:
             raise ValueError("all sites together have fewer cases than minCount, too few for a plan")
         self.dataset = {
@@ -97,10 +97,12 @@ def open_planner(fingerprint, dataset):
         raw, preprocessed = Path(scratch, "raw", DATASET), Path(scratch, "preprocessed", DATASET)
         raw.mkdir(parents=True)
         preprocessed.mkdir(parents=True)
-        os.environ.update(nnUNet_raw=str(raw.parent), nnUNet_preprocessed=str(preprocessed.parent))
+        os.environ.update(
+            nnUNet_raw=str(raw.parent), nnUNet_preprocessed=str(preprocessed.parent), nnUNet_n_proc_DA="1"
+        )
         files = {"case": {"images": ["case_0000.nii.gz"], "label": "case.nii.gz"}}  # which it never opens
-        (raw / "dataset.json").write_text(json.dumps(dataset | {"dataset": files}))
-        (preprocessed / "dataset_fingerprint.json").write_text(json.dumps(fingerprint))
+        (raw / "dataset.json").write_text(json.dumps(dataset | {"dataset": files}), encoding="utf-8")
+        (preprocessed / "dataset_fingerprint.json").write_text(json.dumps(fingerprint), encoding="utf-8")
         yield ExperimentPlanner(DATASET, GPU_MEMORY_GB)
 
 

@@ -9,8 +9,7 @@ import data
 from plan import DATASET
 from torch.utils.data import DataLoader
 
-# It needs about twice the space of the uncompressed scans. A site can name another volume in its env.
-DIRECTORY = Path(os.environ.get("PREPROCESSED") or os.environ.get("FEDJOB_OUTPUT", "."), "nnUNet_preprocessed")
+DIRECTORY = Path(os.environ.get("FEDJOB_OUTPUT", "."), "nnUNet_preprocessed")
 ENDINGS = (".b2nd", "_seg.b2nd", ".pkl")  # of the files of a case
 
 
@@ -40,8 +39,13 @@ def preprocess(plan, cases, workers):
                 os.fsync(file.fileno())
             (unfinished / (name + ending)).replace(finished / (name + ending))
 
-    for _ in DataLoader(missing, batch_size=None, collate_fn=save, num_workers=min(workers, 4)):
-        pass
+    list(map_in_workers(save, missing, min(workers, 4)))  # each needs memory for several copies of a scan
+
+
+def map_in_workers(function, items, workers):
+    """Return an iterable of the function's results in the order of the items. With 0 workers, this process calls it."""
+    context = "fork" if workers else None
+    return DataLoader(items, batch_size=None, collate_fn=function, num_workers=workers, multiprocessing_context=context)
 
 
 def digest(plan, case):

@@ -15,7 +15,6 @@ from batchgeneratorsv2.transforms.noise.gaussian_blur import GaussianBlurTransfo
 from nnunetv2.inference.predict_from_raw_data import nnUNetPredictor
 from nnunetv2.training.nnUNetTrainer.nnUNetTrainer import nnUNetTrainer
 from plan import CONFIGURATION, Plan
-from torch.utils.data import DataLoader
 
 import fedjob
 
@@ -60,7 +59,7 @@ class Training:
         trainer.lr_scheduler.step(received.current_round)
         start = f"{fedjob.get_seed()} {fedjob.get_site_name()} {received.current_round}"
         seeds = [zlib.crc32(f"{start} {iteration}".encode()) for iteration in range(ITERATIONS)]
-        batches = DataLoader(seeds, batch_size=None, collate_fn=self.draw_batch, num_workers=WORKERS)
+        batches = preprocess.map_in_workers(self.draw_batch, seeds, WORKERS)
         return float(np.mean([trainer.train_step(batch)["loss"] for batch in batches]))
 
     def draw_batch(self, seed):
@@ -122,12 +121,13 @@ def main(results):
         if fedjob.is_evaluate() or received.current_round % VALIDATE_EVERY == 0:  # before local training
             fedjob.add_case_scores("dice", evaluate(plan, network, test_cases), classes=data.CLASSES)
         if fedjob.is_evaluate():  # the final model
-            preprocess.remove()
+            preprocess.remove()  # these copies of the scans would outlast the job
             fedjob.send(fedjob.FLModel(metrics={}))
             continue
 
         warn_of_trial(client, train_cases, received.total_rounds)
-        training = training or Training(plan, train_cases, received.total_rounds, results)
+        if not (training and preprocess.DIRECTORY.exists()):
+            training = Training(plan, train_cases, received.total_rounds, results)
         plan.load_weights(training.network, received.params)
         fedjob.log("train_loss", training.train(received), step=received.current_round)
         params = plan.get_weights(training.network)
