@@ -104,7 +104,8 @@ class Cluster:
 
         *earlier, source = self._read(job, _read_overrides(set, name, rounds), files, include, SeriesOptions())
         if earlier:
-            return Job(self._session, self._submit_all([*earlier, source], resume=resume)[-1])
+            *steps, last = self._submit_all([*earlier, source], resume=resume)
+            return Job(self._session, last, steps)
 
         async def work(cluster: Connection) -> Raw:
             (submission,) = await look_up(cluster, [source], self._asked)
@@ -145,8 +146,8 @@ class Cluster:
         sources = self._read(job, _read_overrides(set, name, rounds), files, include, options)
         jobs = self._submit_all(sources, resume=resume)
         study = sources[0].job.spec.study
-        variants = jobs[len(study.steps) - 1 :] if study and study.steps else jobs
-        return Series(tuple(Job(self._session, each) for each in variants))
+        earlier = len(study.steps) - 1 if study and study.steps else 0
+        return Series(tuple(Job(self._session, each, jobs[:earlier]) for each in jobs[earlier:]))
 
     def _submit_all(self, sources: Sequence[Source], *, resume: bool) -> list[Raw]:
         from .control.submission import look_up, submit_series

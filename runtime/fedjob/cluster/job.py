@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -35,8 +36,9 @@ class Job:
     work, for as long as the hub keeps its results.
     """
 
-    def __init__(self, _session: Session, _resource: Raw) -> None:
+    def __init__(self, _session: Session, _resource: Raw, _earlier_steps: Sequence[Raw] = ()) -> None:
         self._resource = _resource
+        self._earlier_steps = [Job(_session, each) for each in _earlier_steps]
         self._session = _session.within(self.namespace)
 
     def __repr__(self) -> str:
@@ -82,14 +84,19 @@ class Job:
         """Wait until the job is complete, and return it. Waiting continues while the job is suspended.
 
         timeout: in seconds; None for no limit.
-        Raises JobFailed, as `fedjob.run` does, and WaitTimeout.
+        Raises JobFailed, as `fedjob.run` does, also for a step that was submitted before this job, and WaitTimeout.
         """
         from .jobs import condition, has_failed
         from .status.waiting import await_end
 
+        began = time.monotonic()
+        for step in self._earlier_steps:
+            with suppress(JobNotFound):  # its ttlSecondsAfterFinished may have passed
+                step.wait(_subtract_elapsed(timeout, began))
+
         async def work(cluster: Connection, job: Raw) -> Raw:
             announce(f"waiting for {self.name}")
-            return await await_end(cluster, job, timeout)
+            return await await_end(cluster, job, _subtract_elapsed(timeout, began))
 
         ended = self._run(work, needs.job(self.name, watch=True))
         if has_failed(ended):
@@ -205,9 +212,8 @@ class Series:
         began = time.monotonic()
         failures = {}
         for job in self.jobs:
-            remaining = None if timeout is None else max(round(began + timeout - time.monotonic(), 1), 0)
             try:
-                job.wait(remaining)
+                job.wait(_subtract_elapsed(timeout, began))
             except JobFailed as e:
                 failures[job.name] = e
         for error in failures.values():
@@ -224,6 +230,10 @@ class Series:
         from .downloads.results import name_folder
 
         return {job.name: job.download(Path(runs, name_folder(job._resource)), image=image) for job in self.jobs}
+
+
+def _subtract_elapsed(timeout: float | None, began: float) -> float | None:
+    return None if timeout is None else max(timeout - round(time.monotonic() - began, 1), 0)
 
 
 def _expand(path: str | os.PathLike[str] | None) -> Path | None:

@@ -142,6 +142,18 @@ def test_a_series_has_the_jobs_of_the_command(hub, job_file, fedjob):
         series.wait(0.2)
 
 
+def test_waiting_for_a_study_ends_with_the_failure_of_an_earlier_step(hub, job_file, kubelet, fedjob):
+    text = job_file.read_text()
+    job_file.write_text(f"{text.replace('name: digits', 'name: first')}---\n{text}")
+    last = hub.submit(job_file)
+    kubelet.end(kubelet.run(SERVER, 1)[0], 1, json.dumps({"reason": "SitesDiffer", "message": "units"}))
+    with pytest.raises(library.JobFailed, match="fedjob logs first") as failed:
+        last.wait()
+    assert (last.name, failed.value.reason) == ("digits", "SitesDiffer")
+    watched = fedjob("submit", "job.yaml", "--watch")
+    assert (watched.returncode, "failed: first; to continue" in watched.stderr) == (1, True)
+
+
 def test_an_interrupted_download_deletes_its_pod(hub, job_file, kubelet, admin, namespace):
     job = hub.submit(job_file)
     kubelet.end(kubelet.run(SERVER, 1)[0], 0, COMPLETE)
