@@ -1,14 +1,11 @@
 """The guide to language models as written, with a real model, a hub, a cluster site and a Podman site."""
 
-import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
 import sysconfig
 import time
-from pathlib import Path
 
 import pytest
 
@@ -17,8 +14,8 @@ from fedjob_operator import names
 from harness.kubernetes import pages
 from harness.kubernetes.cluster.job_fixture import TEAM, Submitted
 from harness.kubernetes.kube import until
+from harness.machine import team_images
 from harness.machine.consortium import IN_CLUSTER
-from harness.registry import registry
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(5400)]
 GUIDE = "guides/data-scientist/language-models.md"
@@ -29,53 +26,28 @@ WITHOUT_FEDJOB = "import importlib.util\nassert not importlib.util.find_spec('fe
 @pytest.fixture
 def machine(consortium, images):
     pytest.importorskip("trl")
-    if not shutil.which("buildah") or subprocess.run(["buildah", "images", images.runtime], check=False).returncode:
-        pytest.skip("needs the runtime image in buildah: make images ENGINE=buildah")
+    team_images.require_buildah(images)
     with consortium.prepare(MACHINE, "Podman", 7) as site:
         yield site
 
 
 @pytest.fixture
 def registry_host(cluster, machine):
-    """A registry whose images both sites allow. It has one name here, on the node and on the machine."""
-    storage = machine.host.folder / "team-registry"
-    with registry(storage) as address:
-        settings = json.loads((storage / "config.yml").read_text()) | {"http": {"addr": address}}
-        (storage / "others.yml").write_text(json.dumps(settings))
-        on_node = cluster.processes[cluster.nodes[0]]
-        on_node.start("docker-registry", "serve", str(storage / "others.yml"))
-        machine.host.start("docker-registry", "serve", storage / "others.yml", log="team-registry", root=True)
-        name = address.replace("127.0.0.1", "localhost")
-        insecure = f'[[registry]]\nlocation = "{name}"\ninsecure = true\n'
-        machine.host.write(".config/containers/registries.conf.d/team.conf", insecure)
-
+    """A registry whose images both sites allow."""
+    with team_images.serve_registry(cluster, machine) as name:
         rule = {"images": [{"repository": f"{name}/team/*"}], "inlineCode": "Allow", "anyEnv": True}
         rule |= {"name": "tuning", "data": [], "approval": "Automatic"}
         machine.join(policy={"rules": [rule]})
         cluster.admin.patch(names.SITE_POLICY, TEAM, "default", {"spec": {"rules": [rule]}})
         yield name
-        on_node.end("docker-registry")
 
 
 @pytest.fixture
 def shell(cluster, registry_host, tmp_path):
     """Run commands of the guide in its project, with this federation's names."""
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    environment = {"BUILDAH_ISOLATION": "chroot", **os.environ, "PATH": path, "KUBECONFIG": str(cluster.kubeconfig)}
-    own = {
-        "registry.example.com": registry_host,
-        "team-a": TEAM,
-        "hospital-b": MACHINE,
-        " build ": " build --plain-http ",
-    }
 
     def run(script, folder=tmp_path / "helpdesk"):
-        for example, real in own.items():
-            script = script.replace(example, real)
-        command = ["sh", "-exc", script]
-        done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
-        return done.stdout + done.stderr
+        return team_images.run_commands(cluster, registry_host, script.replace("hospital-b", MACHINE), folder)
 
     run(pages.blocks_under(GUIDE, "Run it on your machine")[0].splitlines()[0], tmp_path)
     return run
