@@ -150,8 +150,7 @@ def test_waiting_for_a_study_ends_with_the_failure_of_an_earlier_step(hub, job_f
     with pytest.raises(library.JobFailed, match="fedjob logs first") as failed:
         last.wait()
     assert (last.name, failed.value.reason) == ("digits", "SitesDiffer")
-    watched = fedjob("submit", "job.yaml", "--watch")
-    assert (watched.returncode, "failed: first; to continue" in watched.stderr) == (1, True)
+    assert "failed: first; to continue" in fedjob("submit", "job.yaml", "--watch", code=1).stderr
 
 
 def test_an_interrupted_download_deletes_its_pod(hub, job_file, kubelet, admin, namespace):
