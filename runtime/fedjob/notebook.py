@@ -150,6 +150,7 @@ def run(
         name = jobs[-1].metadata.name
         with usable(f"runs {runs}"):
             parent = series_folder.latest(parent, name) if resume else series_folder.claim(parent, name, "fedjob.run")
+            series_folder.check_order(parent, jobs)
 
     for parsed, own_policies in zip(jobs, admitting, strict=True):
         name = parsed.metadata.name

@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import pytest
+import yaml
 from safetensors.numpy import load_file
 
 import fedjob
@@ -99,6 +100,25 @@ def test_a_job_takes_no_input_from_an_older_run_if_the_latest_has_failed(folder)
         fedjob.run(stepped_study.write(folder / "job.yaml", [first, last]), runs=folder / "runs")
     with pytest.raises(ConfigError, match=r"its latest run, .*ages-series-02/ages-first-01, is not complete"):
         fedjob.run(stepped_study.write(folder / "job.yaml", [last]), runs=folder / "runs")
+
+
+def test_a_step_runs_again_only_without_the_later_ones(folder):
+    shutil.rmtree(folder / SERIES / "ages-first-01")
+    code, _, said = call(folder, "run", "--resume")
+    assert (code, f"delete {SERIES}/ages-01 too" in said) == (2, True)
+    with pytest.raises(ConfigError, match="ages-first has to run again"):
+        fedjob.run(folder / "job.yaml", runs=folder / "runs", resume=True)
+
+
+def test_a_model_that_is_kept_from_sites_is_no_input(folder):
+    stored = folder / SERIES / "ages-01/job.yaml"
+    document = yaml.safe_load(stored.read_text())
+    document["spec"].setdefault("model", {})["deliver"] = False
+    stored.write_text(yaml.safe_dump(document))
+    job = stepped_study.describe_steps(["external"], "other")[1]
+    job["spec"]["inputs"] = [{"fromJob": "ages"}]
+    with pytest.raises(ConfigError, match="keeps its model from sites"):
+        fedjob.run(stepped_study.write(folder / "other.yaml", [job]), runs=folder / "runs")
 
 
 @pytest.mark.parametrize("name", ["run.py", "statistics.json/x", "../statistics.json"])

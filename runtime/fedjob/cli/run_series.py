@@ -44,6 +44,7 @@ def run_series(
     with usable(f"--runs {runs}"):
         if resume:
             folder = series_folder.latest(runs, series.name)
+            series_folder.check_order(folder, series.jobs)
             for earlier in filter(None, (series_folder.find_run(folder, member.name) for member in series.members)):
                 containers.check_mode(earlier, as_site=as_site)
         else:

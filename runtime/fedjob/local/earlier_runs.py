@@ -24,6 +24,8 @@ from .run import Run
 
 log = logging.getLogger("fedjob.local")
 
+_ROUNDING_SECONDS = 2  # of a file's time, in the coarsest file systems
+
 
 @dataclass(frozen=True)
 class _EarlierRun:
@@ -39,7 +41,7 @@ def provide_inputs(run: Run) -> None:
     pinned = run_folder.read_inputs(run.folder)
     for each in pinned:
         verify(run.folder / INPUTS_FOLDER / each.name, each.digest)
-        _note_later_run(run, each)
+        _note_later_run(run, each.job, run.folder / INPUTS_FOLDER / each.name)
     if not pinned:
         run_folder.write_inputs(run.folder, [_copy_input(run, each) for each in run.job.spec.inputs or ()])
 
@@ -49,8 +51,10 @@ def _copy_input(run: Run, wanted: Input) -> AssignedInput:
     earlier = _find_complete_run(run, wanted.from_job, field)
     target = run.folder / INPUTS_FOLDER / wanted.directory
     try:
-        workflow = load_stored(earlier.directory / run_folder.JOB_FILE).spec.workflow
-        digest, size_bytes = copy_results(workflow.type, earlier.directory, target)
+        spec = load_stored(earlier.directory / run_folder.JOB_FILE).spec
+        if earlier.status.model.digest and spec.model.deliver is False:
+            raise ConfigError("keeps its model from sites (model.deliver: false); name another job")
+        digest, size_bytes = copy_results(spec.workflow.type, earlier.directory, target)
     except (ConfigError, JobFileError) as e:
         raise ConfigError(f"{field}: {earlier} {e}") from e
     log.warning("input   %s: from %s", wanted.directory, earlier)
@@ -59,10 +63,10 @@ def _copy_input(run: Run, wanted: Input) -> AssignedInput:
     )
 
 
-def _note_later_run(run: Run, pinned: AssignedInput) -> None:
-    latest = _find_latest_run(run, pinned.job)
-    if latest is not None and latest.status.job.uid != pinned.job_uid:
-        log.warning("input   %s: stays as this run began with it, although %s is newer", pinned.name, latest)
+def _note_later_run(run: Run, job: str, copy: Path) -> None:
+    latest = _find_latest_run(run, job)
+    if latest is not None and latest.status.updated_at > copy.stat().st_mtime + _ROUNDING_SECONDS:
+        log.warning("input   this run keeps the results of %s that it began with, although %s is newer", job, latest)
 
 
 def provide_initial_model(run: Run, job: str, digest: str | None) -> Path:
@@ -70,6 +74,7 @@ def provide_initial_model(run: Run, job: str, digest: str | None) -> Path:
     field = f"spec.model.initial.fromJob: {job}"
     copy = run.folder / "state" / "initial.safetensors"
     if exists(copy):
+        _note_later_run(run, job, copy)
         return copy
     earlier = _find_complete_run(run, job, field)
     final_digest = earlier.status.model.digest

@@ -5,6 +5,7 @@ A series has a folder of its own so that resuming it cannot mistake a run of an 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from ..api import FederatedJob
@@ -74,6 +75,20 @@ def is_complete(run: Path) -> bool:
     except ValueError as e:
         raise FedJobError(f"{e}; to run this job again, delete {run}") from e
     return status is not None and status.state == "Complete"
+
+
+def check_order(folder: Path, jobs: Sequence[FederatedJob]) -> None:
+    """Raise ConfigError if a step would run again although later jobs have begun with its former results."""
+    study = jobs[0].spec.study
+    runs = [find_run(folder, job.metadata.name) for job in jobs]
+    for position, step in enumerate(study.steps[:-1] if study and study.steps else ()):
+        run = runs[position]
+        later = [str(each) for each in runs[position + 1 :] if each]
+        if later and not (run and is_complete(run)):
+            raise ConfigError(
+                f"{step} has to run again, but later steps have used its former run; delete {' '.join(later)} too, "
+                "or start the study anew without resuming"
+            )
 
 
 def describe_complete(run: Path, job: FederatedJob) -> str:

@@ -8,7 +8,7 @@ from fedjob.trust.approvals import proposal
 from fedjob.trust.approvals.review import review
 from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob.trust.policy import tokens
-from harness.policies import RULE, SPEC, TRAINER
+from harness.policies import RULE, SPEC, TRAINER, decided
 from unit.policy import test_study_decisions
 from unit.policy.test_study_decisions import PINNED, Site
 
@@ -133,3 +133,35 @@ def test_a_withdrawal_stops_every_step(site):
     site.tick()
     site.withdraw()
     assert not any(map(site.reconcile, STEPS))
+
+
+def test_the_approval_of_a_step_covers_no_job_that_merely_looks_like_it(site):
+    assert not submit(site, "compare-hidden")
+    assert not submit(site, "train-hidden")
+    proposals = proposal.propose_steps(site.get("train"), [*map(site.get, STEPS)], POLICY, site.register, site.now)
+    site.register = site.register.add(*(each.approval for each in proposals.values()))
+    assert [name for name in ("compare-hidden", "train-hidden", *STEPS) if site.reconcile(name)] == STEPS
+
+
+def test_two_steps_that_look_alike_are_both_shown_and_approved(site):
+    assert not submit(site, "plan", script="compare()")
+    assert "Differencing" in render_review(read(site, "compare"), 200, is_full=True)
+    assert [step.job.partition("/")[2] for step in read(site, "compare").steps] == STEPS
+    assert approve(site, "compare") == set(STEPS)
+
+
+@pytest.mark.parametrize(
+    ("policy", "most_mib"),
+    [
+        ({}, 250),
+        ({"bases": {"accept": "None"}}, 15),
+        ({"bases": {"accept": "Copies"}}, 15),
+        ({"bases": {"quota": "1Mi"}}, 15),
+        ({"rules": [{**RULE, "approval": "Manual", "bases": ["b" * 64]}]}, 15),
+        ({"rules": [{**RULE, "inlineCode": "Deny", "commands": [["python", "train.py"]]}]}, 0),
+    ],
+)
+def test_inputs_do_not_get_around_the_limits_on_base_models(policy, most_mib):
+    for mib in (15, 250):
+        verdict = decided(policy, inputs=[{**INPUT, "digest": "a" * 64, "size": mib << 20}]).verdict
+        assert (verdict.status != "False") == (mib <= most_mib), verdict

@@ -7,6 +7,8 @@ import yaml
 
 import fedjob
 from fedjob.api import Acceptance
+from fedjob.errors import ConfigError
+from fedjob.tabular.regression.server.algorithm import render_pooled_results
 from harness.masking import MASKS
 from harness.regression import assert_pooled, describe_model, fail, hospitals, patients, run, table_of
 
@@ -208,3 +210,11 @@ def test_knots_that_differ_between_sites_fail_the_job(privacy, where):
         return expand(SPLINE.replace("[60]", "knots"), knots=knots)(rows)
 
     assert f"other knots or levels at {where}," in fail(hospitals("Logistic"), OF_SCRIPT, terms=terms, **privacy)
+
+
+def test_the_fit_of_the_one_site_that_remains_is_no_input_of_a_later_job():
+    tables = hospitals("Linear", names="ab")
+    tables["b"] = tables["b"].iloc[:6]
+    result = run(tables, describe_model("Linear"), workflow={"quorum": 1})
+    with pytest.raises(ConfigError, match="has the fit of a single site"):
+        render_pooled_results(result.history, ["a", "b"])

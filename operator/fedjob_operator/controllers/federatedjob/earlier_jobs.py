@@ -78,7 +78,10 @@ def _list_wanted(of: ServerContext) -> list[InitialModel]:
 
 def _identify(of: ServerContext, seen: Observed, known: InitialModel, claim: str) -> InitialModel:
     """Return a result with what its job tells of it. It keeps `claim_uid` only if it is on the volume."""
-    if claim and known.claim_uid == claim and _find_stated_digest(of, known) in (None, known.digest):
+    is_on_volume = claim and known.claim_uid == claim and _find_stated_digest(of, known) in (None, known.digest)
+    namesake = seen.sources.get(known.job)
+    is_superseded = known.name and namesake is not None and job_uid(namesake) != known.job_uid
+    if is_on_volume and not is_superseded:
         return known
     known = replace(known, claim_uid="")
     if known.name:  # an input follows a job that is created again; the site's approval does not
@@ -182,6 +185,8 @@ def _explain_input(seen: Observed, source: Raw) -> str:
     traits = traits_of(workflow.get("type"))
     if traits.has_model and not (traits.has_global_model and _publishes(workflow)):
         return "has neither pooled results nor a global model at its server; name another job"
+    if traits.has_model and (source["spec"].get("model") or {}).get("deliver") is False:
+        return "keeps its model from sites (model.deliver: false); name another job"
     status, _, message = condition(source, volume.CONDITION)
     if _is_complete(source) and status == FALSE:
         return f"has lost its results: {message}; restore the volume, or submit that job again"

@@ -114,6 +114,7 @@ async def submit_series(cluster: Connection, submissions: Sequence[Submission], 
     """Create the jobs that the cluster lacks, and return all. resume: also continue failed and suspended jobs."""
     if not resume:
         check_names(submissions)
+    _check_order(submissions)
     jobs = [await _submit_member(cluster, each, resume=resume) for each in submissions]
     if verdict(jobs[-1]) is None:
         await tell_first_look(cluster, jobs[-1])
@@ -127,6 +128,20 @@ def check_names(submissions: Sequence[Submission]) -> None:
             raise JobStateError(
                 f"{each.name} already exists and differs in {names_text(changes)}; nothing was submitted. For a new "
                 "series, change metadata.name; to continue this one with the change, add --resume"
+            )
+
+
+def _check_order(submissions: Sequence[Submission]) -> None:
+    """Raise JobStateError if a step would be created again after a later one has started with its former results."""
+    study = submissions[0].source.job.spec.study
+    for position, step in enumerate(study.steps[:-1] if study and study.steps else ()):
+        later = submissions[position + 1 :]
+        started = [each.name for each in later if each.before and each.before.get("status", {}).get("startTime")]
+        if started and submissions[position].before is None:
+            raise JobStateError(
+                f"{names_text(started)} started after a job {step} that no longer exists; nothing was submitted. To "
+                f"repeat the study from that step, delete {names_text(started)} too; to continue without it, use "
+                "`fedjob resume`"
             )
 
 

@@ -70,7 +70,7 @@ def _compare_with_budget(spec: SiteJobSpec, policy: PolicySpec | None) -> str:
 
 
 def _describe_differencing(spec: SiteJobSpec) -> str:
-    if not scope.allows_differencing(spec):
+    if spec.workflow.find_threshold() is None:
         return ""
     return (
         "the threshold for small groups holds within one job only. If two jobs differ by one record, as with two age "

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from ...api import SiteJobSpec
 from ...api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
 from ...api.v1alpha1.privacy import MOST_EPSILON
-from ...api.v1alpha1.study import VARIABLE_FIELD, Variation
+from ...api.v1alpha1.study import VARIABLE_FIELD, Variation, find_step
 from ...api.v1alpha1.workflow import MOST_ROUNDS
 from ...api.v1alpha1.workflows.baseline import DROPPED_OF_PRIVACY, TRAINING, describe_baseline
 from ..policy.approval import covered
@@ -41,9 +41,17 @@ UNCOMPARED: Final = {
 
 def covers(approved: SiteJobSpec, job: SiteJobSpec) -> bool:
     """Return whether a job differs from an approved assignment only as the study of that assignment declares."""
-    if approved.scope is None or approved.study != job.study:
+    if approved.scope is None or approved.study != job.study or not _is_same_step(approved, job):
         return False
     return _identify(find_nearest(approved, job)) == _identify(job)
+
+
+def _is_same_step(approved: SiteJobSpec, job: SiteJobSpec) -> bool:
+    """Return whether a job has an assignment's place in their study. Two steps may look alike to a site."""
+    if is_single(approved):
+        return approved.job.name == job.job.name
+    steps = (approved.study.steps if approved.study else None) or ()
+    return find_step(steps, approved.job.name) == find_step(steps, job.job.name)
 
 
 def find_nearest(approved: SiteJobSpec, job: SiteJobSpec) -> SiteJobSpec:

@@ -1,10 +1,11 @@
-"""Whether a site takes the base model of a job, and where it keeps it.  PURE"""
+"""Whether a site takes the base model and the inputs of a job, and where it keeps the model.  PURE"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from fedjob.api import PolicySpec, SiteJobSpec
+from fedjob.api.limits import SMALL_INPUTS_BYTES
 from fedjob.api.pod_resources import DISK
 from fedjob.api.quantity import number
 from fedjob.api.v1alpha1.fields import byte_count
@@ -41,12 +42,27 @@ def count_most_disk_bytes(policy: PolicySpec, nodes: int) -> int | None:
     return None if most is None else int(number(most)) // nodes
 
 
+def count_input_bytes(assignment: SiteJobSpec) -> int:
+    """Return the size of an assignment's inputs. That of an input is unknown until its job is complete."""
+    return sum(each.size or 0 for each in assignment.inputs or ())
+
+
 def objections(policy: PolicySpec, assignment: SiteJobSpec) -> Iterator[Objection]:
-    """Yield why the site cannot provide the base model of an assignment, whichever rule matches."""
+    """Yield why the site cannot provide the base model or the inputs of an assignment, whichever rule matches."""
+    accept = read_settings(policy).accept
+    most_bytes = SMALL_INPUTS_BYTES.value
+    if accept in ("None", "Copies"):
+        field = "bases.accept"
+    else:
+        field = "bases.quota"
+        most_bytes = max(most_bytes, count_quota_bytes(policy))
+    if (size_bytes := count_input_bytes(assignment)) > most_bytes:
+        exceeds = f"{bytes_text(size_bytes)} exceeds the {bytes_text(most_bytes)} that this site downloads"
+        yield by_limit(field, f"inputs: {exceeds}; put a model in the job's image")
+
     base = assignment.base
     if base is None:
         return
-    accept = read_settings(policy).accept
     copy = find_copy(policy, base.digest)
     if accept == "None":
         yield by_limit("bases.accept", "model.base: this site takes no base models; put the model in the job's image")

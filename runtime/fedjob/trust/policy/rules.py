@@ -10,9 +10,11 @@ from datetime import datetime
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.globs import fits_path
+from fedjob.api.limits import SMALL_INPUTS_BYTES
 from fedjob.api.v1alpha1.policy import DEFAULT_WORKFLOWS, Rule
 from fedjob.api.v1alpha1.site_job import AssignedTrainer
 from fedjob.trust.policy.allow_list import image_fits
+from fedjob.trust.policy.bases import count_input_bytes
 from fedjob.trust.policy.budgets import Quote
 from fedjob.trust.policy.checks import Checker, Result
 from fedjob.trust.policy.submitter import Submitter, identify
@@ -98,6 +100,11 @@ def _objections(rule: Rule, spec: SiteJobSpec, now: datetime) -> Iterator[Object
     yield from _code(rule, trainer)
     if spec.base is not None:
         yield from unlisted("base model", spec.base.digest, "bases", rule.allowed_bases)
+    if spec.inputs and rule.allowed_bases is not None:
+        if rule.approval == "Automatic":
+            yield Objection("inputs need a person's approval, or a rule that allows any base model (bases)")
+        elif count_input_bytes(spec) > SMALL_INPUTS_BYTES.value:
+            yield Objection("inputs of this size need a rule that allows any base model (bases)")
     refused = [variable.name for variable in trainer.env if variable.name not in rule.env]
     if refused and rule.allowed_env is not None:
         yield Objection(f"variables {', '.join(refused)} are not allowed (env)")

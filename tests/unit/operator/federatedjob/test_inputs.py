@@ -97,6 +97,7 @@ def test_a_step_asks_its_sites_while_it_waits_and_keeps_its_digest(world, inputs
     asked = [StoredJob(each) for each in of(world, SITE_JOB, key)]
     assert ([each.spec.suspend for each in asked], of(world, names.JOB, key)) == ([True, True], [])
     assert [site["state"] for site in world.status(key)["sites"]] == ["Accepted"] * 2
+    assert not world.status(key).get("startTime")
     complete(world, first)
     if inputs:
         assert raw(world, first), "it is kept until its results are copied"
@@ -143,3 +144,25 @@ def test_a_job_that_can_give_no_input_is_named(world, first, why):
     key = world.submit(inputs=FROM_FIRST)
     world.settle()
     assert why in said(world, key, "Accepted")
+
+
+def test_a_model_that_is_kept_from_sites_is_no_input(world):
+    complete(world, world.submit("first", model={"deliver": False}))
+    key = world.submit(inputs=FROM_FIRST)
+    world.settle()
+    assert "first keeps its model from sites" in said(world, key, "Accepted")
+
+
+def test_a_step_that_has_not_started_drops_the_input_of_a_job_that_was_replaced(world):
+    first = world.submit("first", study=STUDY)
+    key = world.submit(study=STUDY, inputs=FROM_FIRST, suspend=True)
+    complete(world, first)
+    end_copy(world, 0, f"plan {OTHER} 700")
+    world.remove((FEDERATED_JOB.name, first.namespace, first.name))
+    world.submit("first", study=STUDY)
+    world.edit(key, suspend=False)
+    world.settle()
+    assert world.status(key)["state"] == "WaitingForJob"
+    assert world.status(key)["inputs"] == [
+        {"name": "plan", "job": "first", "jobUid": raw(world, first)["metadata"]["uid"]}
+    ]

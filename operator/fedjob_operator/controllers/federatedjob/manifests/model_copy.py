@@ -27,7 +27,7 @@ def job(of: ServerContext, model: InitialModel, claim_uid: str, earlier: Raw | N
     earlier: the job that is copied from, which only the copy of a model can do without.
     """
     tags = {**of.labels, names.ROLE_LABEL: names.COPY}
-    command = ["python", "-m", *_choose_program(model, earlier)]
+    command = _choose_command(model, earlier)
     like = server.main_container(of)
     own = {
         **container(names.COPY, of.settings.server_image, command, without_devices(like["resources"])),
@@ -51,11 +51,11 @@ def job(of: ServerContext, model: InitialModel, claim_uid: str, earlier: Raw | N
     return Create(child(names.JOB, f"{of.base}-copy", of.owner, tags, notes, spec=spec))
 
 
-def _choose_program(model: InitialModel, earlier: Raw | None) -> list[str]:
+def _choose_command(model: InitialModel, earlier: Raw | None) -> list[str]:
     if not model.name:
         source = f"{_SOURCE_RUN}/model.safetensors"
-        return ["fedjob.server.initial_file", "copy", names.INITIAL_FOLDER, model.digest, source]
+        return ["python", "-m", "fedjob.server.initial_file", "copy", names.INITIAL_FOLDER, model.digest, source]
     assert earlier is not None
     workflow_type = earlier["spec"]["workflow"].get("type", "")
     target = f"{names.RUN_FOLDER}/{INPUTS_FOLDER}/{model.name}"
-    return ["fedjob.server.inputs", workflow_type, _SOURCE_RUN, target, names.TERMINATION_FILE]
+    return ["python", "-m", "fedjob.server.inputs", workflow_type, _SOURCE_RUN, target, names.TERMINATION_FILE]

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ....api.result import Absence
 from ....api.v1alpha1.workflows.regression import Regression, RegressionOptions
 from ....base.text.absences import grouped
-from ....errors import JobFailed
+from ....errors import ConfigError, JobFailed
 from ....telemetry.records import Comparison, Details, Missing, RoundRecord, Table
 from ....telemetry.table_csv import TABLES_FILE, write_csv
 from ....workflows import site_differences
@@ -130,6 +130,8 @@ def select_site_tables(history: Sequence[RoundRecord], site: str, _sites: Sequen
     return history[-1].details.tables if history and site in history[-1].contributors else ()
 
 
-def render_pooled_results(history: Sequence[RoundRecord], _sites: Sequence[str]) -> dict[str, str]:
-    """Return the coefficients as an input of a later job."""
+def render_pooled_results(history: Sequence[RoundRecord], sites: Sequence[str]) -> dict[str, str]:
+    """Return the coefficients as an input of a later job. Raises ConfigError if all sites but one were left out."""
+    if len(history[-1].contributors) == 1 < len(sites):
+        raise ConfigError("has the fit of a single site, as the others were left out; name another job")
     return {TABLES_FILE: write_csv(history[-1].details.tables)}

@@ -153,6 +153,18 @@ def test_waiting_for_a_study_ends_with_the_failure_of_an_earlier_step(hub, job_f
     assert "failed: first; to continue" in fedjob("submit", "job.yaml", "--watch", code=1).stderr
 
 
+def test_a_step_is_submitted_again_only_without_later_ones_that_have_started(hub, job_file, kubelet):
+    text = job_file.read_text()
+    job_file.write_text(f"{text.replace('name: digits', 'name: first')}---\n{text}")
+    last = hub.submit(job_file)
+    kubelet.end(kubelet.run(SERVER, 1)[0], 0, COMPLETE)
+    until("the last step to start", lambda: last.status().resource["status"].get("startTime"))
+    hub.get_job("first").cancel()
+    until("the deletion", lambda: len(hub.list_jobs()) == 1)
+    with pytest.raises(cluster.JobStateError, match="digits started after a job first that no longer exists"):
+        hub.submit(job_file, resume=True)
+
+
 def test_an_interrupted_download_deletes_its_pod(hub, job_file, kubelet, admin, namespace):
     job = hub.submit(job_file)
     kubelet.end(kubelet.run(SERVER, 1)[0], 0, COMPLETE)
