@@ -37,6 +37,8 @@ def test_sites_may_differ_in_geometry_contrast_and_classes(project, tmp_path):
     rewrite(scans / "site-1/imagesTr", lambda hu: np.where(hu > 50, hu + 300, hu))  # arterial phase
     rewrite(scans / "site-4/imagesTr", lambda hu: np.pad(hu, 4, constant_values=-3024))
     rewrite(scans / "site-4/labelsTr", lambda label: np.pad(label, 4))
+    file = nib.load(path := scans / "site-2/imagesTr/case_05_0000.nii.gz")  # one scan has lung in place of air
+    nib.Nifti1Image(np.maximum(file.get_fdata(), -800), file.affine).to_filename(path)
     rewrite(scans / "site-3", scale=(0.1, 0.1, 5))
     for path in sorted((scans / "site-2/labelsTr").iterdir())[10:]:  # leaves exactly minCount lesions
         file = nib.load(path)
@@ -66,7 +68,7 @@ def swap_classes(label):
         ("imagesTr", lambda hu: np.interp(hu, (-1024, 3071), (0, 1)), "dark voxels"),
         ("imagesTr", lambda hu: (hu - hu.mean()) / hu.std(), "dark voxels"),
         ("imagesTr", lambda hu: hu * 10, "first class, intensity"),
-        ("labelsTr", swap_classes, "last class, relative size"),
+        ("labelsTr", swap_classes, "last class"),
     ],
 )
 def test_another_scale_or_order_of_classes_stops_the_study(project, tmp_path, kind, change, column):
@@ -99,9 +101,33 @@ def test_an_organ_with_the_code_of_small_lesions_stops_the_study(project, tmp_pa
         compare(project)
 
 
+def test_an_organ_with_the_code_of_large_lesions_stops_the_study(project, tmp_path):
+    rewrite(tmp_path / "scans/site-3/labelsTr", lambda label: label * 2)
+    with pytest.raises(JobFailed, match="'last class, share of foreground' differs at site-3 from"):
+        compare(project)
+
+
 def test_a_site_without_any_foreground_stops_the_study(project, tmp_path):
     rewrite(tmp_path / "scans/site-3/labelsTr", lambda label: label * 0)
     with pytest.raises(ValueError, match="all labels of this site are background"):
+        compare(project)
+
+
+def test_one_ct_without_its_offset_stops_the_study(project, tmp_path):
+    file = nib.load(path := tmp_path / "scans/site-1/imagesTr/case_03_0000.nii.gz")
+    nib.Nifti1Image(file.get_fdata() + 1024, file.affine).to_filename(path)
+    with pytest.raises(ValueError, match="case_03 is not in Hounsfield units"):
+        compare(project)
+
+
+def test_swapped_channels_of_mr_stop_the_study(project, tmp_path, monkeypatch):
+    monkeypatch.setattr(importlib.import_module("data"), "MODALITIES", ["MR", "MR"])
+    generate(tmp_path / "scans")
+    for path in (tmp_path / "scans").glob("*/imagesTr/*"):
+        if path.name.endswith("_0000.nii.gz") == ("site-2" in path.parts):  # the organ is dark in the other channel
+            file = nib.load(path)
+            nib.Nifti1Image(file.get_fdata().max() - file.get_fdata(), file.affine).to_filename(path)
+    with pytest.raises(JobFailed, match="differs at site-2 from"):
         compare(project)
 
 

@@ -36,14 +36,13 @@ def machine(consortium, images):
 
 
 @contextlib.contextmanager
-def open_site(cluster, hub, name, policy, project):
+def open_site(cluster, hub, name, settings, project):
     """Install a site in the hub's cluster, with its own scans."""
     cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     values = {
         "site": {"name": name},
         "hub": {"register": True, "allowedNamespaces": [TEAM]},
-        "data": [{"name": "scans", "claim": "scans"}],
-        "policy": policy,
+        **settings,
     }
     install(hub, "fedjob-site", name, values, project.parent, "--install")
     with volumes.held_by(cluster, name, "scans", project / "scans" / name):
@@ -73,11 +72,11 @@ def test_four_unlike_sites_approve_once_and_nnunet_predicts_alone(cluster, hub, 
         digest = re.search(r"/team/liver@(sha256:[0-9a-f]{64})", shell(build))[1]
 
         [values] = pages.blocks_under(GUIDE, "Run it on a cluster", "yaml")
-        policy = yaml.safe_load(values.replace("registry.example.com", registry).replace("sha256:…", digest))["policy"]
+        settings = yaml.safe_load(values.replace("registry.example.com", registry).replace("sha256:…", digest))
         for name in IN_CLUSTER:
-            stack.enter_context(open_site(cluster, hub, name, policy, project))
+            stack.enter_context(open_site(cluster, hub, name, settings, project))
         scans = shutil.copytree(project / "scans" / MACHINE, machine.host.folder / "scans")
-        machine.join(data=[{"name": "scans", "path": str(scans)}], policy=policy | {"budgets": []})
+        machine.join(data=[{"name": "scans", "path": str(scans)}], policy=settings["policy"] | {"budgets": []})
 
         pool = stack.enter_context(ThreadPoolExecutor())
         for name in STEPS:

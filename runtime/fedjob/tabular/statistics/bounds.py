@@ -30,9 +30,9 @@ def apply(
         if feature.is_bounded:
             violations += _check(feature, statistics)
 
-    # A bound states which scale is plausible, so it replaces the search for another unit.
+    # A bound states which differences are plausible, so it replaces the search for another unit or range.
     bounded = {feature.name for feature in options.features if feature.is_bounded}
-    kept = [each for each in differences if not (each.distorts and each.column in bounded and each.kind != PLACEHOLDER)]
+    kept = [each for each in differences if each.column not in bounded or each.kind == PLACEHOLDER]
     return [*violations, *kept]
 
 

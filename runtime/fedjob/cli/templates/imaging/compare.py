@@ -11,10 +11,12 @@ import fedjob
 
 AIR = -1024  # in Hounsfield units; scanners pad with lower values
 DIRECTIONS = ("right", "anterior", "superior")
+DARK_VOXELS = "dark voxels, intensity"
 OF_FIRST_CLASS = ("first class, intensity", "first class, diameter (mm)")
-OF_LAST_CLASS = "last class, diameter (mm)"
+OF_LAST_CLASS = ("last class, diameter (mm)", "last class, share of foreground")
 OF_TWO_CLASSES = ("last class, relative size", *(f"last class, offset {direction}" for direction in DIRECTIONS))
-OF_CLASSES = (*OF_FIRST_CLASS, OF_LAST_CLASS, *OF_TWO_CLASSES)
+OF_CONTRASTS = ("last class, contrast", "last channel, contrast")
+OF_CLASSES = (*OF_FIRST_CLASS, *OF_LAST_CLASS, *OF_TWO_CLASSES, *OF_CONTRASTS)
 
 
 def describe(case):
@@ -25,12 +27,13 @@ def describe(case):
     channels = select_channels(scan.image)
     row = {
         "is labelled": scan.classes.any(),
+        "lacks offset": "CT" in data.MODALITIES and any(map(lacks_offset, channels)),
         "modality": data.MODALITIES[0] if data.MODALITIES[0] in ("CT", "MR") else "other",
         "orientation": scan.orientation if scan.orientation in ("RAS", "LAS", "LPS") else "other",
         "finest spacing (mm)": round(spacing.min(), 4),
         "coarsest spacing (mm)": round(spacing.max(), 4),
         "voxels (thousands)": scan.classes.size / 1000,
-        "dark voxels, intensity": max(map(measure_dark_voxels, channels)),
+        DARK_VOXELS: max(map(measure_dark_voxels, channels)),
     }
 
     first, last = scan.classes == 1, scan.classes == len(data.LABELS) - 1
@@ -38,9 +41,13 @@ def describe(case):
         intensity = channels[0][first].mean(dtype=np.float64)
         row.update(zip(OF_FIRST_CLASS, (intensity, measure_diameter(first, spacing)), strict=True))
     if len(data.LABELS) > 2 and last.any():
-        row[OF_LAST_CLASS] = measure_diameter(last, spacing)
+        share = last.sum() / np.count_nonzero(scan.classes)
+        row.update(zip(OF_LAST_CLASS, (measure_diameter(last, spacing), share), strict=True))
     if len(data.LABELS) > 2 and first.any() and last.any():
         row.update(zip(OF_TWO_CLASSES, relate(first, last, spacing), strict=True))
+        row[OF_CONTRASTS[0]] = measure_contrast(scan.image[0], first, scan.image[0], last)
+    if len(scan.image) > 1 and first.any():
+        row[OF_CONTRASTS[1]] = measure_contrast(scan.image[0], first, scan.image[-1], first)
     return row
 
 
@@ -68,6 +75,20 @@ def measure_dark_voxels(channel):
     return channel[channel <= low + (high - low) / 4].mean(dtype=np.float64)
 
 
+def lacks_offset(channel):
+    """Return whether a CT has its soft tissue near 1024 and not near 0, and neither fat nor air below that."""
+    return np.mean(np.abs(channel - 1024) < 100) > 0.05 and np.mean((channel > AIR) & (channel < -50)) < 0.001
+
+
+def measure_contrast(one_channel, one_mask, other_channel, other_mask):
+    """Return how much brighter the other region is, in z-scores. It is within ±1, and a swap negates it."""
+    one, other = (
+        (channel[mask].mean() - channel.mean()) / (channel.std() or 1)
+        for channel, mask in ((one_channel, one_mask), (other_channel, other_mask))
+    )
+    return float((other - one) / (1 + abs(one) + abs(other)))
+
+
 def measure_diameter(mask, spacing):
     """Return the diameter of a ball with the mask's volume."""
     return np.cbrt(6 / np.pi * mask.sum() * spacing.prod())
@@ -82,22 +103,40 @@ def relate(first, last, spacing):
     return (diameters[1] - diameters[0]) / sum(diameters), *(offset / diagonal)
 
 
-def main():
-    fedjob.init()
-    described = [(case.patient, describe(case)) for case in data.find_cases()]
-    if not any(row["is labelled"] for _, row in described):
+def check_site(described):
+    """Raise ValueError for the mistakes that a mean over the site's cases would hide. described: the row of each case."""
+    if not any(row["is labelled"] for row in described.values()):
         raise ValueError("all labels of this site are background; check them")
+    shifted = [case.name for case, row in described.items() if row["lacks offset"]]
+    if 0 < len(shifted) < len(described):
+        raise ValueError(f"{shifted[0]} is not in Hounsfield units, unlike other cases; add its offset of -1024")
 
-    # The thresholds count rows, so each patient has one: that of the last case.
-    rows = list(dict(described).values())
-    columns = {name: [row.get(name) for row in rows] for name in (*rows[0], *OF_CLASSES)}
+
+def select_comparable(column, min_count):
+    """Return a column without the values that would make the site withhold its mean, which a bound needs."""
+    values = np.array(column, float)
+    if not (count := np.isfinite(values).sum()):
+        return column
+    squares = (values - np.nanmean(values)) ** 2
+    if np.nanmax(squares) > (0.98 - 1 / count) * np.nansum(squares):  # one scan would determine the variance
+        values[np.nanargmax(squares)] = np.nan
 
     # A mean needs minCount values besides the most frequent one. A class that is rarer here is not compared.
+    distinct, counts = np.unique(values[np.isfinite(values)], return_counts=True)
+    return [] if len(distinct) > 1 and counts.sum() - counts.max() < min_count else values
+
+
+def main():
+    fedjob.init()
+    described = {case: describe(case) for case in data.find_cases()}
+    check_site(described)
+
+    # The thresholds count rows, so each patient has one: that of the last case.
+    rows = list({case.patient: row for case, row in described.items()}.values())
+    columns = {name: [row.get(name) for row in rows] for name in (*rows[0], *OF_CLASSES)}
     min_count = fedjob.get_config()["workflow"]["options"]["minCount"]
-    for name in OF_CLASSES:
-        values, counts = np.unique([row[name] for row in rows if name in row], return_counts=True)
-        if len(values) > 1 and counts.sum() - counts.max() < min_count:
-            columns[name] = []
+    for name in (DARK_VOXELS, *OF_CLASSES):
+        columns[name] = select_comparable(columns[name], min_count)
     fedjob.send_statistics(columns)
 
 

@@ -21,10 +21,13 @@ spec:
         - {name: "first class, intensity", maxDifference: 700}
         - {name: "first class, diameter (mm)", maxRatio: 8} # spacing in another unit
         - {name: "last class, diameter (mm)", maxRatio: 4} # an organ with a lesion's code
+        - {name: "last class, share of foreground", maxDifference: 0.6}
         - {name: "last class, relative size", maxDifference: 0.5} # swapped classes
         - {name: "last class, offset right", maxDifference: 0.5}
         - {name: "last class, offset anterior", maxDifference: 0.5}
         - {name: "last class, offset superior", maxDifference: 0.5}
+        - {name: "last class, contrast", maxDifference: 0.5}
+        - {name: "last channel, contrast", maxDifference: 0.7} # swapped channels
   accept: # slices of 0.5 mm and of 5 mm are no mistake of units
     - {reason: SitesDiffer, column: finest spacing (mm)}
     - {reason: SitesDiffer, column: coarsest spacing (mm)}
@@ -60,7 +63,7 @@ spec:
         - {name: extent_1}
         - {name: extent_2}
         - {name: cropped}
-        - {name: ct_0} # for several CT channels, add ct_1 and so on
+        - {name: ct_0} # empty without CT; for several CT channels, add ct_1 and so on
       quantiles: [0.005, 0.1, 0.25, 0.49999, 0.5, 0.50001, 0.995]
       bins: 2
       thresholds: Pooled
