@@ -102,6 +102,13 @@ def test_a_job_takes_no_input_from_an_older_run_if_the_latest_has_failed(folder)
         fedjob.run(stepped_study.write(folder / "job.yaml", [last]), runs=folder / "runs")
 
 
+def test_a_step_that_must_stay_connected_does_so_with_per_task(tmp_path):
+    stepped_study.write(tmp_path / "job.yaml", stepped_study.describe_steps(SITES[:1]))
+    assert call(tmp_path, "run", "--per-task")[0] == 0
+    code, _, said = call(tmp_path, "export", SERIES, "./model")
+    assert (code, f"name one, such as {SERIES}/ages-01" in said) == (2, True)
+
+
 def test_a_step_runs_again_only_without_the_later_ones(folder):
     shutil.rmtree(folder / SERIES / "ages-first-01")
     code, _, said = call(folder, "run", "--resume")

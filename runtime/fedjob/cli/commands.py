@@ -273,7 +273,7 @@ def run(
         say_error(line)
     jobs = series.jobs
     if per_task:
-        _check_per_task(jobs, is_pooled=sites is not None)
+        _check_per_task(jobs[series.earlier_steps :], is_pooled=sites is not None)
     where = _data(data or [], jobs)
     policies = {
         each.metadata.name: _read_policies(policy or [], each, names_job=is_series, as_site=as_site) for each in jobs
@@ -287,8 +287,9 @@ def run(
         if rehearsals is not None:
             return this, rehearsals.create_mode(this)
         _note_unused(parsed)
+        is_per_task = per_task and not _list_per_task_obstacles(parsed)  # an earlier step may have to stay connected
         return this, choose_mode(
-            in_place=in_place, has_generated_sites=sites is not None, per_task=per_task, debug=debug
+            in_place=in_place, has_generated_sites=sites is not None, per_task=is_per_task, debug=debug
         )
 
     try:
@@ -333,13 +334,17 @@ def _check_debug(
 
 
 def _check_per_task(jobs: Sequence[FederatedJob], *, is_pooled: bool) -> None:
-    from ..trust.policy.per_task import find_obstacles
-
     if is_pooled:
         _refuse("--per-task: cannot be combined with --sites, whose sites share one process's imports")
     for job in jobs:
-        if obstacles := list(find_obstacles(job.spec.workflow, job.spec.privacy)):
+        if obstacles := _list_per_task_obstacles(job):
             _refuse(f"--per-task: {'; '.join(obstacles)}")
+
+
+def _list_per_task_obstacles(job: FederatedJob) -> list[str]:
+    from ..trust.policy.per_task import find_obstacles
+
+    return list(find_obstacles(job.spec.workflow, job.spec.privacy))
 
 
 @app.command(epilog=EXIT_CODES)

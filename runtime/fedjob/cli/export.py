@@ -98,11 +98,14 @@ def export(
     from ..results.export.contents import Options
     from ..results.export.target import DirectoryTarget, parse_target
     from ..results.run_folder import is_run
+    from ..results.series_folder import is_series, list_runs
 
     here = not (namespace or context or kubeconfig)
     local = here and is_run(Path(run))
     if here and not local and is_run(Path("runs", run)):
         refuse(f"{run}: not a run folder; did you mean runs/{run}?")
+    if here and is_series(Path(run)):
+        refuse(f"{run}: has several runs; name one, such as {next(iter(list_runs(Path(run))), f'{run}/JOB-01')}")
     if not local and not can_be_job(run):
         refuse(f"{run}: expected {'a run folder such as runs/mnist-01, or ' if here else ''}the name of a job")
     if card and no_card:

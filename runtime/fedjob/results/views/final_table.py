@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 from statistics import median_low
 
 from rich import box
@@ -92,8 +93,8 @@ def notes(outcome: Outcome, width: int) -> Iterator[str]:
         yield f"Metrics score {outcome.scored_model}.{older}"
         yield from outcome.metric_notes
     yield from outcome.weight_notes
-    for entry, meaning in outcome.status.accepted.items():
-        yield f"Accepted as intended: {entry}. {meaning}"
+    for meaning, entries in groupby(outcome.status.accepted, key=outcome.status.accepted.get):
+        yield f"Accepted as intended: {'; '.join(entries)}. {meaning}"
     for warning in outcome.status.warnings:
         if warning.reason in RESETS:
             yield f"State was reset at {names_text(warning.sites) or 'a site'}, which may change the model ({warning.reason})."
