@@ -29,7 +29,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Give each test a timeout that includes the start of the cluster."""
     for item in items:
         if item.path.is_relative_to(Path(__file__).parent):
-            item.add_marker(pytest.mark.timeout(START_SECONDS + 300))
+            own = item.get_closest_marker("timeout")
+            item.add_marker(pytest.mark.timeout(max(START_SECONDS + 300, own.args[0] if own else 0)))
 
 
 def _binaries() -> Path:

@@ -51,6 +51,7 @@ def tables(tmp_path, monkeypatch):
         del document["spec"]["sites"][2:], document["spec"]["privacy"]
     del documents[0]["spec"]["workflow"]["options"]["thresholds"]
     Path("job.yaml").write_text(yaml.safe_dump_all(documents))
+    Path("last.yaml").write_text(yaml.safe_dump(documents[-1]))
     return folder
 
 
@@ -96,12 +97,12 @@ def test_five_folds_with_baselines_take_one_approval_at_each_site(machine, clust
     at_machine = machine.host.command("fedjob-site", "console"), machine.host.network
     for console in (at_cluster, at_machine):
         with visiting(*console, tmp_path) as (browser, page):
-            page.get_by_text("a study with 10 waiting jobs").wait_for()
+            page.get_by_text("a study with 11 waiting jobs").wait_for()
             browser.inspect(page, "series-inbox")
             page.get_by_role("link", name="Review").click()  # fails if there are several
             browser.inspect(page, "series")
             page.get_by_role("button", name="Approve the study").click()
-            page.get_by_text("10 of 10 used").wait_for()
+            page.get_by_text("1 of 1 used for step 1 of 2").wait_for()
             browser.inspect(page, "series-approved")
 
     series.wait(1500)
@@ -113,7 +114,7 @@ def test_five_folds_with_baselines_take_one_approval_at_each_site(machine, clust
     series.jobs[0].cancel()
     machine.host.kill(SERVICE)
     machine.start_service()
-    extra = hub.submit("job.yaml", name="heart-extra", set=fields, **options)
+    extra = hub.submit("last.yaml", name="heart-extra", set=fields, **options)
     until(
         "both sites to ask",
         lambda: [each.reason for each in extra.status().sites.values()] == 2 * ["NeedsApproval"],
@@ -123,13 +124,13 @@ def test_five_folds_with_baselines_take_one_approval_at_each_site(machine, clust
     assert "is used up" in waiting["state"]["message"]
 
     Path("train.py").write_text(Path("train.py").read_text().replace("FOLDS = 5", "FOLDS = 6"))
-    hub.submit("job.yaml", name="heart-edited", set=fields, **options)
+    hub.submit("last.yaml", name="heart-edited", set=fields, **options)
     with visiting(*at_machine, tmp_path) as (browser, page):
         page.get_by_role("link", name=f"Review {TEAM}/heart-edited").click()
         assert page.locator("pre .Added").all_inner_texts() == ["FOLDS = 6"]
         browser.inspect(page, "series-changed")
         page.go_back()
-        page.locator("[aria-labelledby=studies] a").click()
+        page.locator("[aria-labelledby=studies] a").first.click()
         page.fill("#reason", "The study is complete.")
         page.click("#withdraw")
         page.get_by_text("Withdrawn by").wait_for()

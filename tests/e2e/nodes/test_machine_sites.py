@@ -157,11 +157,17 @@ def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_load
         assert [path for path in volume.rglob("*") if path.is_file() and path.stat().st_size > 100_000] == []
 
 
+def _asks_all_sites(job):
+    return {site.get("reason") for site in job.raw.get("status", {}).get("sites", ())} == {"NeedsApproval"}
+
+
 @pytest.mark.parametrize("command", ["submit", pytest.param("kubectl", marks=pytest.mark.nightly)])
 def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium, podman, slurm, tmp_path, command):
     sites = [IN_CLUSTER, PODMAN, SLURM]
     name = f"steps-{command}"
-    jobs = stepped_study.describe_steps(sites, name, {"image": IMAGE}, privacy=MASKS)
+    jobs = stepped_study.describe_steps(sites, name, {"image": IMAGE})
+    del jobs[0]["spec"]["sites"][-1]  # Slurm starts a script for each task, which statistics do not support
+    jobs[1]["spec"]["privacy"] = MASKS
     deciders = [lambda *words: podman.run_at_hub(*words, "-n", TEAM), podman.run, slurm.run]
     with contextlib.ExitStack() as stack:
         for machine in (None, podman, slurm):
@@ -180,11 +186,13 @@ def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium
         steps = [Submitted(consortium.cluster, job["metadata"]["name"]) for job in jobs]
         for step in steps:
             stack.callback(step.delete)
-            step.wait("to wait at all sites", lambda step=step: str(step.raw.get("status", {}).get("sites")).count("'NeedsApproval'") == 3)  # fmt: skip
+        for step in steps:
+            step.wait("to ask all sites", partial(_asks_all_sites, step))
 
         for decide in deciders:
             shown = json.loads(decide("approvals", name, "-o", "json"))
-            assert [step["workflow"] for step in shown["steps"]] == ["Statistics", "FedAvg"]
+            expected = ["FedAvg"] if decide == slurm.run else ["Statistics", "FedAvg"]
+            assert [step["workflow"] for step in shown["steps"]] == expected
             decide("approve", name, "--digest", shown["studyApproval"]["digest"], "--timeout=60s")
         for step in steps:
             step.complete()
@@ -193,7 +201,9 @@ def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium
         for decide in deciders:
             assert pinned["digest"] in decide("audit", "show", "--job", name, "-o", "json")
         podman.run_at_hub("export", name, str(tmp_path / "model"), "-n", TEAM)
-    assert load_file(tmp_path / "model/model.safetensors")["w"] == pytest.approx([stepped_study.compute_mean(sites)])
+    assert load_file(tmp_path / "model/model.safetensors")["w"] == pytest.approx(
+        [stepped_study.compute_mean(sites[:2])]
+    )
     assert json.loads((tmp_path / "model/lineage.json").read_text())["inputs"][0]["digest"] == pinned["digest"]
     assert (tmp_path / "model/inputs/pooled/statistics.json").exists()
 
