@@ -73,7 +73,7 @@ class Algorithm[S: State, W: Workflow]:
     site_tables: returns the results that a site may keep of a job without a model. It takes the history, that site and
     all sites. They must reveal no more of other sites than the workflow's `fewest_sites_in_aggregate` promises.
     pooled_results: returns the text of each file that a later job gets as its input. It takes the history and all
-    sites. Any site may read these files, so they have no figure of a single one.
+    sites. Any site may read these files, so they leave out the figures of each site.
     upgrade: takes the fields of a checkpoint of any release, and the workflow; returns those of today's state.
     oldest_server: the oldest release whose server a site answers.
     """

@@ -200,7 +200,7 @@ def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium
         [pinned] = steps[1].raw["status"]["inputs"]
         for decide in deciders:
             assert pinned["digest"] in decide("audit", "show", "--job", name, "-o", "json")
-        podman.run_at_hub("export", name, str(tmp_path / "model"), "-n", TEAM)
+        podman.run_at_hub("export", name, str(tmp_path / "model"), "--raw", "-n", TEAM)
     assert load_file(tmp_path / "model/model.safetensors")["w"] == pytest.approx(
         [stepped_study.compute_mean(sites[:2])]
     )
