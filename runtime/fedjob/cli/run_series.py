@@ -64,7 +64,7 @@ def run_series(
         if code != 0 and not is_variant:
             say_error(f"the study has stopped at {member.name}; correct the cause, then resume with: {again}")
             if number > 1:
-                say_error("if you change data or code that an earlier step has used, start anew without --resume")
+                say_error("if you change data or code that an earlier step has used, start over without --resume")
             _print_steps(series, folder, output)
             return code
         if code != 0:

@@ -87,7 +87,7 @@ def check_order(folder: Path, jobs: Sequence[FederatedJob]) -> None:
         if later and not (run and is_complete(run)):
             raise ConfigError(
                 f"{step} has to run again, but later steps have used its former run; delete {' '.join(later)} too, "
-                "or start the study anew without resuming"
+                "or start over without resuming"
             )
 
 
