@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from fedjob.jobfile import JobFileError, defaults, load, validate
+from fedjob.jobfile import JobFileError, defaults, validate
 from fedjob.jobfile.schema import WORKFLOW, Schema, find
 from fedjob.jobfile.variants import VARIANTS
 from fedjob_operator.crds.generate import RESOURCES, Resource
@@ -51,10 +51,12 @@ def refusal(admin: Kube, namespace: str, document: Any, call: Any = make) -> str
 @pytest.mark.sample(12)
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_every_example_is_accepted_as_it_is(admin: Kube, namespace: str, path: Path) -> None:
-    document = yaml.safe_load(path.read_text())
-    made = make(admin, namespace, document)
-    assert validate({**document, "spec": made["spec"]}) == load(path), "no default of another workflow is added"
-    assert made["spec"]["sites"][0]["name"] == document["spec"]["sites"][0]["name"]
+    for document in yaml.safe_load_all(path.read_text()):
+        made = make(admin, namespace, document)
+        assert validate({**document, "spec": made["spec"]}) == validate(document), (
+            "no other workflow's default is added"
+        )
+        assert made["spec"]["sites"][0]["name"] == document["spec"]["sites"][0]["name"]
 
 
 def kept(given: Any, there: Any, path: str) -> None:
@@ -152,6 +154,7 @@ JOB_RULES = [
     ("spec/model/base", {}, "must set name or path"),
     ("spec/model/base", {"path": "base", "revision": "main"}, "revision: must not be set without name"),
     ("spec/model/initial", {"fromJob": "digits"}, "fromJob: must name an earlier job"),
+    ("spec/inputs", [{"fromJob": "digits"}], "spec.inputs: must name earlier jobs"),
     ("spec/model/initial", {}, "exactly one of path, fromJob and object"),
     ("spec/model/exchange/maxBytes", "0", "at least 1 byte"),
     ("spec/model/exchange/include", ["a", "a"], "Duplicate value"),

@@ -9,8 +9,9 @@ from typer.testing import CliRunner
 
 from fedjob.cli.commands import app_for
 from fedjob.cluster.control.folder_check import check_folder
-from fedjob.jobfile import default_image, load
+from fedjob.jobfile import default_image
 from fedjob.jobfile.job_folder import is_job_file
+from fedjob.jobfile.job_series import load_jobs
 from harness.sources import ROOT
 
 BROKEN = "x = (\n"
@@ -112,7 +113,7 @@ def test_validate_expects_an_image_only_for_requirements_that_need_one(check):
 def test_no_example_gets_a_message():
     jobs = [path for path in (ROOT / "examples").glob("*/*.yaml") if is_job_file(path)]
     assert len(jobs) > 10
-    assert {str(path): found for path in jobs if (found := check_folder(load(path), path))} == {}
+    assert {str(path): found for path in jobs for job in load_jobs(path) if (found := check_folder(job, path))} == {}
 
 
 def test_the_packages_are_those_of_the_locks():

@@ -1,11 +1,14 @@
 """The job that a site derives from its assignment, and the pods of its rehearsal."""
 
+from itertools import chain
+
 import pytest
 
 from fedjob.api import PolicySpec
 from fedjob.errors import ConfigError
-from fedjob.jobfile import load, parse_override, validate
+from fedjob.jobfile import parse_override, validate
 from fedjob.jobfile.job_folder import is_job_file
+from fedjob.jobfile.job_series import load_jobs
 from fedjob.local.assigned_job import derive_job
 from fedjob_site.rehearsal import pods
 from harness.sources import ROOT
@@ -60,8 +63,8 @@ def test_an_evaluation_needs_its_model_and_no_other_site(own):
 
 @pytest.mark.integration
 def test_each_example_keeps_its_assignment_and_has_a_pod():
-    for path in filter(is_job_file, (ROOT / "examples").glob("*/*.yaml")):
-        job = load(path)
+    paths = filter(is_job_file, (ROOT / "examples").glob("*/*.yaml"))
+    for job in chain.from_iterable(map(load_jobs, paths)):
         site = job.spec.sites[-1].name
         spec = pods.assign(job, site, "uid", 1)
         files = {getattr(spec.workflow, "file", "train.py"): ""}
@@ -70,7 +73,7 @@ def test_each_example_keeps_its_assignment_and_has_a_pod():
         base = [parse_override("model.base.path=copy")] if spec.base else []
         again = pods.assign(derive_job(spec, initial + base, []), site, "uid", 1)
         for field in ("trainer", "privacy", "exchange", "base", "data", "examples"):
-            assert getattr(again, field) == getattr(spec, field), path
+            assert getattr(again, field) == getattr(spec, field), job.metadata.name
         assert (
             pods.describe_client(again, pods.adapt_policy(None), {}, "out").spec.container.image == spec.trainer.image
         )
