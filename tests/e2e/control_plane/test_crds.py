@@ -221,6 +221,7 @@ JOB_RULES += [
         (TABLE, "workflow/options/thresholds", None, "thresholds: must be Pooled"),
         (TABLE, "workflow/options/features/0", {"name": "x", "categories": [0, 1], "median": True}, "median: must not"),
         (TABLE, "workflow/options/features/0", {"name": "x", "maxRatio": 2}, "thresholds: must be PerSite if"),
+        (TABLE, "workflow/options/features/0", {"name": "x", "categories": [0, 1], "maxRatio": 2}, "categories: must not be set with max"),
         (TABLE, "workflow/quorum", 4, "must be the number of sites for Statistics"),
         (TABLE, "workflow/close", "Quorum", "if a secure sum needs all"),
         (TABLE, "workflow/rounds", None, "rounds: must be set unless type is Regression"),

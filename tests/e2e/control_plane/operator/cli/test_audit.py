@@ -171,7 +171,8 @@ def test_a_log_that_cannot_be_written_stops_starts_but_no_stop(
     until("the log", lambda: site.events() == ["policy Created", "decision Accepted", "start"])
     admin.delete(CONFIG_MAP, site.namespace, FIRST)
     decide(admin, site.namespace, limits={"exchange": {"maxRounds": 9}})
-    until("a new log", lambda: site.events()[:2] == ["anchor EntriesLost", "policy Created"])
+    until("a new log", lambda: "policy Created" in site.events())  # the job's entries may come before it
+    assert site.events()[0] == "anchor EntriesLost"
     until("the run in it", lambda: "start AlreadyRunning" in site.events())
     assert "names entry 3" in str(verify(site.logs()).problems)
 
