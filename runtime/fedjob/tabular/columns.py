@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence, Set
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from functools import cache
 from numbers import Integral, Real
 from typing import Any
 
@@ -25,6 +26,7 @@ _EXACT = 2**53  # float64 has every integer up to this
 _CONVERT = "convert it, with NaN for missing values"
 _ENCODE = ". For categories that are the same at every site, use pandas.get_dummies"
 _ANSWERS: dict[Value, float] = {"no": 0, "yes": 1, "false": 0, "true": 1, None: np.nan}
+_PLAIN_TYPES = {str, int, float, bool, type(None)}  # hashable, and equal ones have the same meaning
 LIST_CATEGORIES = ". If it is categorical, list its categories in the job"
 
 
@@ -102,7 +104,9 @@ def read_yes_or_no(column: Any, what: str) -> Block | None:
 def _plain_values(column: Any, what: str) -> list[Value]:
     """Return a column's texts as they are, its numbers as floats, and None where missing. Raises ValueError."""
     try:
-        return [_plain_value(item) for item in _array(column).tolist()]
+        items = _array(column).tolist()
+        convert = cache(_plain_value) if set(map(type, items)) <= _PLAIN_TYPES else _plain_value
+        return list(map(convert, items))
     except _Unusable as e:
         raise ValueError(f"{what} {e}") from None
     except TypeError, ValueError, ArithmeticError, RuntimeError:

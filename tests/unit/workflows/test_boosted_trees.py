@@ -11,6 +11,8 @@ from sklearn import metrics
 import fedjob
 from fedjob.api import Acceptance, Privacy
 from fedjob.tabular.boosted_trees.rows import Rows
+from fedjob.tabular.boosted_trees.site import trainer
+from fedjob.tabular.boosted_trees.tasks import Columns
 from fedjob.testing import Crash, Faults
 from harness.boosting import OBJECTIVES, calm, divided, run, table
 from harness.masking import MASKS
@@ -153,13 +155,27 @@ def test_under_masks_changed_rows_fail_the_job(keeps_files):
 def test_a_site_whose_answer_is_no_histogram_is_left_out(monkeypatch):
     def histograms(rows, *request, real=Rows.histograms):
         found = real(rows, *request)
-        found[0, 0, 0, 0] += rows.training.columns["f0"].max() == X[:, 0].max()
+        found[0, 0, 0] += rows.training.columns["f0"].max() == X[:, 0].max()
         return found
 
     monkeypatch.setattr(Rows, "histograms", histograms)
     result, _ = run(SITES, rounds=1)
     assert result.file == run({site: SITES[site] for site in "ab"}, rounds=1)[0].file
     assert [(each.site, each.reason) for each in result.history[0].missing] == [("c", "Malformed")]
+
+
+@PRIVACY
+def test_sites_send_only_the_bins_that_the_shared_cuts_can_fill(privacy, monkeypatch):
+    x = np.sign(X)
+    x[:, 0] = np.arange(len(x)) % 5  # of which each site has only two or three
+    sites = {site: {**own, "validation": None} for site, own in divided("abc", x, Y).items()}
+    compact, _ = run(sites, {"bins": 256}, privacy=privacy)
+    monkeypatch.setattr(trainer, "Columns", lambda *told, **_: Columns(*told))
+    full, _ = run(sites, {"bins": 256}, privacy=privacy)
+
+    assert compact.file == full.file
+    [sent], [sent_in_full] = ({own.bytes_up for own in each.history[1].sites.values()} for each in (compact, full))
+    assert sent < sent_in_full / 8
 
 
 @pytest.mark.integration

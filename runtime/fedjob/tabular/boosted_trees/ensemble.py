@@ -78,9 +78,9 @@ class Ensemble:
         return replace(self, nodes=np.concatenate([self.nodes, *trees]), sizes=sizes)
 
     def last_round(self) -> Ensemble:
-        """Return an ensemble with only the trees of the last round."""
+        """Return an ensemble with only the trees of the last round, and without cuts."""
         last = self.trees(max(len(self.sizes) - self.outputs, 0))
-        return Ensemble(self.objective, self.outputs, self.features, self.base, self.cuts).with_trees(last)
+        return Ensemble(self.objective, self.outputs, self.features, self.base, self.cuts[:, :0]).with_trees(last)
 
     def margins(self, columns: Sequence[Block]) -> Block:
         """Return float64 [outputs, rows]. columns: float32, one for each feature."""

@@ -63,24 +63,6 @@ def exponent_for(magnitudes: float) -> int:
     return math.frexp(magnitudes)[1] - 52
 
 
-def is_histogram(histograms: Block) -> bool:
-    """Return whether these can be the histograms of some rows: every feature has the same total."""
-    gradients, hessians = histograms[..., 0], histograms[..., 1]
-    if hessians.min() < 0 or not _are_sums_exact(histograms):
-        return False
-    totals = np.stack([gradients.sum(axis=-1), hessians.sum(axis=-1)])
-    return bool((totals == totals[..., :1]).all())
-
-
-def _are_sums_exact(histograms: Block) -> bool:
-    """Return whether the magnitudes of each feature's bins add up to less than EXACT."""
-    largest = max(int(histograms.max()), -int(histograms.min()))
-    if largest * histograms.shape[-2] < EXACT:
-        return True
-    planes = np.ascontiguousarray(histograms.swapaxes(-1, -2), np.float64)  # numpy sums adjacent numbers faster
-    return bool((np.abs(planes).sum(axis=-1) < EXACT).all())
-
-
 def grow(histograms: Histograms, cuts: Block, exponents: tuple[int, int], o: BoostedTreesOptions) -> list[Block]:
     """Return the nodes of a tree for each output. exponents: of the units of gradients and Hessians."""
     units, trees = np.ldexp(1.0, exponents), [list[tuple[float, ...]]() for _ in range(o.outputs)]

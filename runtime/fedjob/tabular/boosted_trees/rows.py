@@ -16,6 +16,7 @@ from ...evaluation.subgroups import is_small
 from ...evaluation.sums import CLASSIFICATION
 from ...tensors.tree import Block
 from . import cuts, objectives
+from .bin_layout import BinLayout
 from .ensemble import LEAF, Ensemble, add_leaves, goes_left
 from .exact_sums import DIGITS, exact_sum
 from .growth import EXACT, Path
@@ -57,9 +58,9 @@ class Table:
         return int(hashes.sum())
 
 
-def totals_size(objective: Objective, *, metrics: bool) -> int:
+def totals_size(objective: Objective, *, scores: bool) -> int:
     """Return the number of integers of `Rows.totals`."""
-    return NAMED_INTEGERS + (int(np.prod(CLASSIFICATION.counts)) if metrics and objective == "Binary" else 0)
+    return NAMED_INTEGERS + (int(np.prod(CLASSIFICATION.counts)) if scores and objective == "Binary" else 0)
 
 
 class Rows:
@@ -76,7 +77,7 @@ class Rows:
         self._columns: list[list[Block]] = []  # of each table, in the model's order
         self._margins: list[Block] = []
         self._keys: list[Block] = []
-        self._bins: list[Block] = []
+        self._bins: dict[BinLayout, list[Block]] = {}  # of each feature
         self._derivatives: dict[tuple[int, int], list[Block]] = {}  # by exponents, for each output
         self._nodes: dict[Path, Block] = {}  # positions of their rows; between requests, all of one level
 
@@ -122,7 +123,7 @@ class Rows:
                 model.add_to(margins, columns, first)
         else:
             self._columns = [[table.columns[name] for name in model.features] for table in self._tables]
-            self._margins, self._keys, self._bins = [model.margins(each) for each in self._columns], [], []
+            self._margins, self._keys, self._bins = [model.margins(each) for each in self._columns], [], {}
         self.model, self._derivatives, self._nodes = model, {}, {}
 
     def _add_tree(self, tree: Block, output: int) -> None:
@@ -142,8 +143,8 @@ class Rows:
         self._keys = self._keys or [cuts.sorted_keys(column) for column in self._columns[0]]
         return np.concatenate([cuts.counts(keys, level, of) for keys, of in zip(self._keys, prefixes, strict=True)])
 
-    def totals(self, *, metrics: bool) -> Block:
-        """Return the exact sums of `TOTALS`, zero where not needed; in Binary with metrics, then counts of scores."""
+    def totals(self, *, metrics: bool, scores: bool) -> Block:
+        """Return the exact sums of `TOTALS`, zero where not needed; in Binary with scores, then the counts of scores."""
         assert self.model is not None
         objective, labels, weights = self.model.objective, self.training.labels, self.training.weights
         terms: dict[str, Block] = {}
@@ -162,44 +163,45 @@ class Rows:
                 counted = count_rows(labels, find_bins(objectives.predictions(objective, margins)[0]))
         sums = {"weight": self._weight} | {name: exact_sum(values) for name, values in terms.items()}
         found = [sums.get(name, np.zeros(DIGITS, np.int64)) for name in TOTALS]
-        return np.concatenate([*found, counted.ravel()])[: totals_size(objective, metrics=metrics)]
+        return np.concatenate([*found, counted.ravel()])[: totals_size(objective, scores=scores)]
 
-    def histograms(self, paths: Sequence[Path], exponents: tuple[int, int]) -> Block:
-        """See `growth.Histograms`. Raises ValueError if the units are too fine."""
+    def histograms(self, paths: Sequence[Path], exponents: tuple[int, int], layout: BinLayout) -> Block:
+        """Return the histogram of each node of a level: [nodes, layout.size, 2].
+
+        Raises ValueError if the units are too fine.
+        """
         assert self.model is not None
-        features, bins = self.model.cuts.shape
-        if not self._bins:  # NaN sorts last, into the bin for missing values
-            pairs = zip(self.model.cuts, self._columns[0], strict=True)
-            wide = (np.searchsorted(*pair, "right") for pair in pairs)
-            self._bins = [each.astype(np.min_scalar_type(each.max())) for each in wide]
+        if layout not in self._bins:
+            columns = enumerate(self._columns[0])
+            self._bins = {layout: [layout.find_bins(at, self.model.cuts, column) for at, column in columns]}
         if exponents not in self._derivatives:
             self._derivatives = {exponents: self._rounded(exponents)}
-        found = np.zeros((features, len(paths) * (bins + 1)), np.complex128)
+        found = np.zeros(len(paths) * layout.size, np.complex128)
         try:
             for output in {path.output for path in paths}:
-                nodes = {at * (bins + 1): path for at, path in enumerate(paths) if path.output == output}
-                self._add_rows(found, nodes, self._derivatives[exponents][output])
+                nodes = {at * layout.size: path for at, path in enumerate(paths) if path.output == output}
+                self._add_rows(found, layout, nodes, self._derivatives[exponents][output])
         finally:
             depth = len(paths[0].branches)
             self._nodes = {path: rows for path, rows in self._nodes.items() if len(path.branches) == depth}
-        by_node = found.view(np.float64).reshape(features, len(paths), bins + 1, 2).swapaxes(0, 1)
-        return by_node.astype(np.int64, order="C")
+        return found.view(np.float64).astype(np.int64).reshape(len(paths), layout.size, 2)
 
-    def _add_rows(self, sums: Block, nodes: Mapping[int, Path], values: Block) -> None:
+    def _add_rows(self, sums: Block, layout: BinLayout, nodes: Mapping[int, Path], values: Block) -> None:
         """Add the values of some nodes' rows to the bins of each feature. nodes: by the position of their first bin."""
+        features = list(zip(layout.starts.tolist(), self._bins[layout], strict=True))
         for first in [first for first, path in nodes.items() if not path.branches]:
-            for cells, column in zip(sums, self._bins, strict=True):
-                np.add.at(cells[first:], column, values)
+            for start, column in features:
+                np.add.at(sums[first + start :], column, values)
         of_node = {first: self._rows(path) for first, path in nodes.items() if path.branches}
         if not of_node:
             return
         # All nodes in one pass: deep ones have so few rows that a call for each would cost more than its work.
         rows = np.concatenate(list(of_node.values()))
-        firsts = np.array(list(of_node), np.min_scalar_type(sums.shape[1]))
+        firsts = np.array(list(of_node), np.min_scalar_type(len(sums)))
         firsts = firsts.repeat([len(each) for each in of_node.values()])
         values = values.take(rows)
-        for cells, column in zip(sums, self._bins, strict=True):
-            np.add.at(cells, firsts + column.take(rows), values)
+        for start, column in features:
+            np.add.at(sums[start:], firsts + column.take(rows), values)
 
     def _rounded(self, exponents: tuple[int, int]) -> list[Block]:
         """Return gradients and Hessians in their units. As complex numbers, numpy adds both in one pass."""

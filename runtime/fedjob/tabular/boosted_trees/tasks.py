@@ -31,6 +31,7 @@ from ...workflows.peers import ServerPeers
 from ...workflows.requests import ANSWER
 from ..sums.cohort import BeginAgain, Cohort, Query
 from ..sums.tasks import encoding, read_answer, write_answer
+from .bin_layout import BinLayout
 from .ensemble import Ensemble
 from .growth import Path
 from .rows import NAMED_INTEGERS, totals_size
@@ -48,6 +49,7 @@ _COUNTS = math.prod(CLASSIFICATION.counts)  # the last part of `Rows.totals`
 Name = Annotated[str, Field(min_length=1, max_length=NAME_LENGTH, pattern=r"^[^\x00-\x1f\x7f-\x9f]+$")]
 Exponent = Annotated[int, Field(ge=-400, le=400)]
 _SPLIT_LENGTH = 129  # two SHA-256 digests and a colon
+_OMITTED_IF_FALSE = ("skips_unused_bins", "skips_scores")
 log = logging.getLogger(__name__)
 
 
@@ -56,7 +58,8 @@ class Request:
     """What a task asks for. model: its digest; "" before there is one. final: no trees follow.
 
     level: of the intervals, or of the nodes. prefixes: see `cuts.Count`. metrics: see `Rows.totals`.
-    paths, exponents: see `Rows.histograms`; in a roll call, those for FIRST_SUMS.
+    paths, exponents: see `Rows.histograms`; in a roll call, those for FIRST_SUMS. skips_unused_bins: see `BinLayout.of`.
+    skips_scores: the metrics lack the counts of scores, as no site has validation rows.
     """
 
     model: str = ""
@@ -66,6 +69,21 @@ class Request:
     metrics: bool = False
     paths: tuple[Path, ...] = ()
     exponents: tuple[Exponent, Exponent] = (0, 0)
+    skips_unused_bins: bool = False
+    skips_scores: bool = False
+
+    @property
+    def has_scores(self) -> bool:
+        """Whether it asks for the counts of scores."""
+        return self.metrics and not self.skips_scores
+
+    def find_layout(self, model: Ensemble) -> BinLayout:
+        """Return the layout of the histograms that it asks for."""
+        return BinLayout.of(model.cuts, skips_unused=self.skips_unused_bins)
+
+    def encode(self) -> bytes:
+        """Return its bytes. Those of a full request are the same in every release, as a site may have recorded them."""
+        return to_json({name: value for name, value in vars(self).items() if value or name not in _OMITTED_IF_FALSE})
 
 
 @dataclass(frozen=True)
@@ -74,6 +92,7 @@ class Columns:
 
     metrics: whether it sends any. validates: whether it has validation rows for them. introduction: of its key.
     counts: whether it counts its values and takes new cuts in this round, as all sites do in the first.
+    compact: whether it can skip unused bins and scores.
     """
 
     names: Annotated[tuple[Name, ...], Field(min_length=1, max_length=TREE_FEATURES.value)]
@@ -81,6 +100,7 @@ class Columns:
     validates: bool
     introduction: str
     counts: bool = False
+    compact: bool = False
 
 
 def are_counts(sums: Block) -> bool:
@@ -96,15 +116,17 @@ def is_redivided(before: str, after: str) -> bool:
 class Sites(Cohort):
     """The sites of one round of boosted trees. checksums: as last seen, in any round.
 
+    compact: whether requests skip the sums that are zero at every site, whatever its rows.
     rows: the number of each present site's training rows; 1 with secure aggregation.
     splits: `Rows.split` of each present site that has validation rows, without masks.
     """
 
     def __init__(
-        self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool
+        self, peers: ServerPeers, number: int, quorum: int, checksums: Mapping[str, int], *, masked: bool, compact: bool
     ) -> None:
         super().__init__(peers, number, quorum, masked=masked)
         self.checksums = dict(checksums)
+        self.compact = compact
         self.present: dict[str, Columns] = {}
         self.rows: dict[str, int] = {}
         self.splits: dict[str, str] = {}
@@ -123,14 +145,12 @@ class Sites(Cohort):
         columns = OpaqueBytes(TREE_FEATURES.value * 16 * NAME_LENGTH + 2 * CARD_BYTES.value, _check_columns)
         encodings: dict[str, Encoding] = {ANSWER: columns, FIRST_SUMS: encoding(0), SCORES: encoding(1 + _COUNTS)}
         if model is not None and exponents and not self.masked:
-            request = replace(
-                request, paths=tuple(map(Path, range(model.outputs))), exponents=(exponents[0], exponents[1])
-            )
-            encodings[FIRST_SUMS] = encoding(
-                1 + NAMED_INTEGERS + 2 * model.outputs * len(model.cuts) * (model.cuts.shape[1] + 1)
-            )
+            roots = tuple(map(Path, range(model.outputs)))
+            request = self._request_histograms(model, roots, (exponents[0], exponents[1]))
+            encodings[FIRST_SUMS] = encoding(1 + NAMED_INTEGERS + 2 * len(roots) * request.find_layout(model).size)
         answers = self.ask_everyone(replace(_query(COLUMNS, request, model), parts=parts), encodings)
         self.present = {site: read(Columns, bytes_in(each.parts[ANSWER])) for site, each in answers.items()}
+        self.compact = self.compact and all(told.compact for told in self.present.values())
         self.introductions = {site: told.introduction for site, told in self.present.items()}
         self.rows = {site: int(each.num_examples) for site, each in answers.items()}
         self.splits = {
@@ -139,10 +159,37 @@ class Sites(Cohort):
         self._summed, self._kept, self._sent_ahead = False, {}, {}
         for site, answer in answers.items():
             if model is not None and request.paths and FIRST_SUMS in answer.parts:
-                loss = Request(model.digest, metrics=self.present[site].metrics)
-                size = totals_size(model.objective, metrics=loss.metrics)
+                loss = self.request_totals(model, metrics=self.present[site].metrics)
+                size = totals_size(model.objective, scores=loss.has_scores)
                 self._sent_ahead.setdefault((LOSS, loss), {})[site] = partial(_totals_in, answer.parts, size)
                 self._sent_ahead.setdefault((HISTOGRAM, request), {})[site] = partial(_roots_in, answer.parts)
+
+    def request_totals(self, model: Ensemble, *, metrics: bool) -> Request:
+        """Return the request of a `Loss` task."""
+        has_validation = any(told.validates for told in self.present.values())
+        return Request(model.digest, metrics=metrics, skips_scores=self.compact and not has_validation)
+
+    def add_histograms(self, model: Ensemble, paths: Sequence[Path], exponents: tuple[int, int]) -> Block:
+        """See `growth.Histograms`. Raises BeginAgain and JobFailed."""
+        request = self._request_histograms(model, paths, exponents)
+        layout = request.find_layout(model)
+        total = self.total(HISTOGRAM, request, model, (len(paths), layout.size, 2), layout.are_histograms)
+        return layout.expand(total)
+
+    def collect_histograms(
+        self, model: Ensemble, paths: Sequence[Path], exponents: tuple[int, int]
+    ) -> dict[str, Block]:
+        """Return the terms of `add_histograms` by site, as `sums` does."""
+        request = self._request_histograms(model, paths, exponents)
+        layout = request.find_layout(model)
+        sums = self.sums(HISTOGRAM, request, model, (len(paths), layout.size, 2), layout.are_histograms)
+        return {site: layout.expand(own) for site, own in sums.items()}
+
+    def _request_histograms(self, model: Ensemble, paths: Sequence[Path], exponents: tuple[int, int]) -> Request:
+        level = len(paths[0].branches)
+        return Request(
+            model.digest, level=level, paths=tuple(paths), exponents=exponents, skips_unused_bins=self.compact
+        )
 
     def total(
         self, kind: TaskKind, request: Request, model: Ensemble, shape: Sequence[int], is_valid: Callable[[Block], bool]
@@ -201,7 +248,7 @@ class Sites(Cohort):
 
 
 def _query(kind: TaskKind, request: Request, model: Ensemble | None) -> Query:
-    return Query(kind, to_json(vars(request)), parts_of_retry=lambda: {MODEL: model.tensors()} if model else {})
+    return Query(kind, request.encode(), parts_of_retry=lambda: {MODEL: model.tensors()} if model else {})
 
 
 def first_sums(checksum: int, totals: Block, roots: Block) -> dict[str, Tree]:

@@ -22,7 +22,7 @@ from ....api.v1alpha1.workflows.boosted_trees import BoostedTrees, BoostedTreesO
 from ....errors import JobFailed
 from ....model.task_kinds import EVALUATE, table
 from ....telemetry.records import Comparison, Details, from_json, to_json
-from ....tensors.tree import Block, Tree
+from ....tensors.tree import Tree
 from ....workflows import site_differences
 from ....workflows.encodings import bytes_in, opaque
 from ....workflows.evaluation import only_evaluation
@@ -30,7 +30,7 @@ from ....workflows.peers import Evaluate, ServerPeers
 from ...comparison import add_coverage, find_copies
 from .. import growth, tasks
 from ..ensemble import Ensemble, read_ensemble
-from ..tasks import HISTOGRAM, Request, Sites, is_redivided
+from ..tasks import Sites, is_redivided
 from .differences import by_feature
 from .scores import add_table, ask_totals, score
 from .survey import Findings, Survey, check_bins, find_bins
@@ -47,6 +47,7 @@ class State:
 
     survey: a `Survey` as JSON, in a file that is written once; None before the first round.
     binned: its checksums. exponents: of the last trees' units. splits: see `Sites`, as last seen.
+    compact: see `Sites`. A job never turns it on later, as its journal and the sites' records of masks have full sums.
     """
 
     round: int
@@ -56,12 +57,13 @@ class State:
     binned: Mapping[str, int] = field(default_factory=dict)
     exponents: Sequence[int] = ()
     splits: Mapping[str, str] = field(default_factory=dict)
+    compact: bool = False
 
 
 def start(model: Tree | None) -> State:
     """Return the state before the first round. model: that of a job of 0 rounds. Raises JobFailed unless it has trees."""
     if model is None:
-        return State(0)
+        return State(0, compact=True)
     try:
         return State(0, read_ensemble(model).tensors())
     except ValueError as e:
@@ -76,11 +78,12 @@ def server(peers: ServerPeers, s: State, w: BoostedTrees, *, masked: bool = Fals
         return
     model = read_ensemble(s.model) if s.model else None
     while s.round < w.rounds:
-        sites = Sites(peers, s.round, len(peers.clients) if masked else w.quorum or 1, s.checksums, masked=masked)
+        quorum = len(peers.clients) if masked else w.quorum or 1
+        sites = Sites(peers, s.round, quorum, s.checksums, masked=masked, compact=s.compact)
         model, s = sites.repeat_until_whole(partial(_boost, peers, sites, s, model, w))
         yield s
     if s.round == w.rounds and model is not None:
-        sites = Sites(peers, s.round, 0, s.checksums, masked=masked)  # no absence can fail the job
+        sites = Sites(peers, s.round, 0, s.checksums, masked=masked, compact=s.compact)  # no absence can fail the job
         sites.repeat_until_whole(partial(_evaluate, peers, sites, s, model, len(peers.clients) if masked else 1))
         yield replace(s, round=s.round + 1)
 
@@ -113,7 +116,9 @@ def _boost(
         s = replace(s, survey=opaque(json.dumps(to_json(findings.survey)).encode()), binned=findings.survey.checksums)
     exponents = list(totals.exponents())
     splits = {**s.splits, **sites.splits}
-    return grown, State(s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, exponents, splits)
+    return grown, State(
+        s.round + 1, grown.tensors(), sites.checksums, s.survey, s.binned, exponents, splits, sites.compact
+    )
 
 
 def _check_splits(peers: ServerPeers, sites: Sites, s: State) -> None:
@@ -148,11 +153,7 @@ def _survey_new_rows(
 
 
 def _grow(sites: Sites, model: Ensemble, exponents: tuple[int, int], o: BoostedTreesOptions) -> Ensemble:
-    def histograms(paths: Sequence[growth.Path]) -> Block:
-        request = Request(level=len(paths[0].branches), paths=tuple(paths), exponents=exponents)
-        shape = len(paths), len(model.features), o.bins + 1, 2
-        return sites.total(HISTOGRAM, request, model, shape, growth.is_histogram)
-
+    histograms = partial(sites.add_histograms, model, exponents=exponents)
     return model.with_trees(growth.grow(histograms, model.cuts, exponents, o))
 
 

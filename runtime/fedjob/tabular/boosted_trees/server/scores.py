@@ -20,7 +20,7 @@ from .. import growth
 from ..ensemble import Ensemble
 from ..exact_sums import DIGITS, value_of
 from ..rows import NAMED_INTEGERS, TOTALS, TRAINING_INTEGERS, totals_size
-from ..tasks import LOSS, Request, Sites, are_counts
+from ..tasks import LOSS, Sites, are_counts
 
 
 @dataclass(frozen=True)
@@ -54,9 +54,10 @@ def ask_totals(sites: Sites, model: Ensemble, *, metrics: bool) -> Totals:
     sums: dict[str, Block] = {}
     for group, scoring in ((scored, True), ([site for site in sites.present if site not in scored], False)):
         if group:
-            shape = [totals_size(model.objective, metrics=scoring)]
+            request = sites.request_totals(model, metrics=scoring)
+            shape = [totals_size(model.objective, scores=request.has_scores)]
             is_valid = partial(_are_totals, is_masked=sites.masked)
-            sums |= sites.sums(LOSS, Request(metrics=scoring), model, shape, is_valid, of=group)
+            sums |= sites.sums(LOSS, request, model, shape, is_valid, of=group)
     if sites.masked:
         sums = {site: _clear_hidden(each) for site, each in sums.items()}
     return Totals(model.objective, sums, scored)

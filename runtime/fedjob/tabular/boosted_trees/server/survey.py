@@ -20,7 +20,7 @@ from ....workflows.profiles import Profile
 from .. import bin_fit, cuts, growth
 from ..bin_fit import Span
 from ..ensemble import Ensemble
-from ..tasks import COUNT, HISTOGRAM, Request, Sites, are_counts
+from ..tasks import COUNT, Request, Sites, are_counts
 from . import differences, distortion
 from .scores import ask_totals
 
@@ -104,9 +104,9 @@ def _compare(
         return None
     blank = Ensemble(model.objective, model.outputs, model.features, model.base, model.cuts)
     totals = ask_totals(sites, blank, metrics=True)
-    request = Request(paths=tuple(map(growth.Path, range(o.outputs))), exponents=totals.exponents())
-    sums = sites.sums(HISTOGRAM, request, blank, (o.outputs, len(model.features), o.bins + 1, 2), growth.is_histogram)
-    units = np.ldexp(1.0, request.exponents)
+    exponents = totals.exponents()
+    sums = sites.collect_histograms(blank, [growth.Path(output) for output in range(o.outputs)], exponents)
+    units = np.ldexp(1.0, exponents)
     columns = differences.by_feature(model.features, profiles)
     if o.objective == "Regression":
         labels = {}

@@ -164,7 +164,7 @@ class BoostingSite(Member[Request]):
             log.info("%s of %d: growing trees", round_text(task.round), self.config.workflow["rounds"])
         metrics = not self.config.withhold_metrics
         names, validates = tuple(self._rows.training.columns), metrics and self._rows.validates
-        told = Columns(names, metrics, validates, self.introduce(), self._are_cuts_open(task))
+        told = Columns(names, metrics, validates, self.introduce(), self._are_cuts_open(task), compact=True)
         return opaque(to_json(told))
 
     def _first_sums(self, task: Message, request: Request) -> dict[str, Tree]:
@@ -177,10 +177,11 @@ class BoostingSite(Member[Request]):
         if self._are_cuts_open(task):  # a histogram over cuts that are then replaced would reveal more
             return {}
         try:
-            roots = rows.histograms(request.paths, request.exponents)
+            roots = rows.histograms(request.paths, request.exponents, request.find_layout(rows.model))
         except ValueError:  # the exponents are only a guess
             return {}
-        return tasks.first_sums(self.checksum, rows.totals(metrics=not self.config.withhold_metrics), roots)
+        metrics = not self.config.withhold_metrics
+        return tasks.first_sums(self.checksum, rows.totals(metrics=metrics, scores=metrics), roots)
 
     def _sums(self, task: Message, request: Request) -> Message:
         rows = self._rows
@@ -189,10 +190,12 @@ class BoostingSite(Member[Request]):
         if task.kind == COUNT.name:
             sums, name = rows.counts(request.level, request.prefixes), f"counts {request.level}"
         elif task.kind == LOSS.name:
-            sums, name = rows.totals(metrics=request.metrics), "loss" if rows.model.cuts.size else "base"
+            sums = rows.totals(metrics=request.metrics, scores=request.has_scores)
+            name = "loss" if rows.model.cuts.size else "base"
             if self.is_masked and rows.withholds_validation:  # else the total could be one other site's
                 sums[TRAINING_INTEGERS:] = HIDDEN
         else:
-            sums, name = rows.histograms(request.paths, request.exponents), f"histograms {request.level}"
+            sums = rows.histograms(request.paths, request.exponents, request.find_layout(rows.model))
+            name = f"histograms {request.level}"
             self._first_tree = task.round if self._first_tree is None else self._first_tree
         return self.report_sums(task, name, sums)
