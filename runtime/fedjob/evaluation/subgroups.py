@@ -49,15 +49,23 @@ class Group:
         if (other.sizes > self.sizes).any():
             return False
         # No range of bins may have more of its rows than this group has in it and its margins.
-        theirs = _count_below(other.counts)
-        ours = np.pad(_count_below(self.counts), ((0, 0), (_SLACK_BINS, _SLACK_BINS)), "edge")
-        at_end = theirs - ours[:, 2 * _SLACK_BINS :]
-        at_start = theirs - ours[:, : -2 * _SLACK_BINS]
+        # The tightest ranges begin and end in bins that have some of its rows.
+        bins = other._occupied_bins
+        at_end = other._count_below(bins + 1) - self._count_below(bins + 1 + _SLACK_BINS)
+        at_start = other._count_below(bins) - self._count_below(bins - _SLACK_BINS)
         return bool((at_end <= np.minimum.accumulate(at_start, axis=1)).all())
 
+    def _count_below(self, bins: Integers) -> Integers:
+        """Return the rows [labels, bins] below each of these bins, which may lie beyond either end."""
+        return self._cumulative_counts.take(bins, axis=1, mode="clip")
 
-def _count_below(counts: Integers) -> Integers:
-    return np.cumulative_sum(counts, axis=1, include_initial=True)
+    @cached_property
+    def _cumulative_counts(self) -> Integers:
+        return np.cumulative_sum(self.counts, axis=1, include_initial=True)
+
+    @cached_property
+    def _occupied_bins(self) -> Integers:
+        return np.flatnonzero(self.counts.any(axis=0))
 
 
 def list_comparable_groups(all_sums: Sequence[Sums]) -> list[list[Group]]:

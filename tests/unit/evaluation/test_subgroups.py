@@ -6,7 +6,9 @@ import numpy as np
 import pytest
 
 from fedjob.client.score_inputs import sum_cases, sum_classification, sum_regression
-from fedjob.evaluation.subgroups import withhold_small_groups
+from fedjob.evaluation.classification import from_counts
+from fedjob.evaluation.subgroups import Group, withhold_small_groups
+from fedjob.evaluation.sums import BINS
 from fedjob.evaluation.table import tabulate
 
 ROWS = np.arange(200)
@@ -116,6 +118,30 @@ def test_the_rows_of_all_structures_give_no_small_remainder():
 def test_a_subgroup_is_found_although_its_scores_are_rounded():
     rounded = sum_classification(LABELS[4:], (0.1 + 0.8 * SCORES[4:]).astype(np.float16), "young", None)
     assert find_withheld([sum_classification(LABELS, 0.1 + 0.8 * SCORES, "", None), rounded]) == {"young": [0]}
+
+
+@pytest.mark.parametrize(
+    ("whole", "part", "is_contained"),
+    [
+        ([100], [], True),
+        ([100], [92], True),
+        ([100], [108], True),
+        ([100], [91], False),
+        ([100], [109], False),
+        ([100, 500], [92, 108], False),
+        ([0, BINS - 1], [3, BINS - 4], True),
+        ([8, BINS - 9], [0, BINS - 1], True),
+        ([9, BINS - 1], [0], False),
+        ([0, BINS - 10], [BINS - 1], False),
+    ],
+)
+def test_each_row_of_a_subgroup_needs_its_own_row_within_eight_bins(whole, part, is_contained):
+    def group_of(bins):
+        counts = np.zeros((2, BINS), np.int64)
+        counts[1, bins] = 1
+        return Group(from_counts(counts), 0)
+
+    assert group_of(whole).contains(group_of(part)) == is_contained
 
 
 def test_a_rare_outcome_does_not_cost_another():

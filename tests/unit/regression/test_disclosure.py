@@ -53,6 +53,19 @@ def test_law_isolated_rows_are_always_found(designs):
 
 
 @pytest.mark.security
+@pytest.mark.parametrize("row", [0, 20_000, -1])
+def test_every_row_of_a_large_site_is_checked(row):
+    x = draw_ordinary(np.random.default_rng(0), 40_001, 3)
+    x = np.vstack([x, x.sum(axis=0)])
+    rows = SiteRows(x, np.ones(x.shape[1]), 3, has_own_intercept=True)
+    for each in (rows, rows.with_blas()):
+        np.testing.assert_allclose(each.multiply([]), np.cov(x) * 40_000, rtol=1e-9)
+    assert not is_refused(x)
+    x[-1, row] += 1
+    assert is_refused(x)
+
+
+@pytest.mark.security
 @pytest.mark.integration
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("seed", range(48))

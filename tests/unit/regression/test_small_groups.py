@@ -112,6 +112,7 @@ def draw_case(seed):
     return plant, draw_rows(random, family), *draw_job(random, family, **needed)
 
 
+@pytest.mark.sample(8)
 @pytest.mark.security
 @pytest.mark.parametrize("seed", list_seeds(20, 200))
 def test_law_no_fit_is_published_that_reveals_a_patient(seed):
@@ -128,6 +129,7 @@ def test_law_the_same_fit_is_published_without_that_patient(seed):
     assert result.warnings == ()
 
 
+@pytest.mark.sample(4)
 @pytest.mark.security
 @pytest.mark.parametrize("family", ["Linear", "Poisson"])
 @pytest.mark.parametrize("unusual", [[], [17], [2, 17], [4, 4], [1, 2, 17], [9, 9, 9]], ids=str)
@@ -156,6 +158,7 @@ def explain_rejection(rows, family, thresholds, **more):
     return ""
 
 
+@pytest.mark.sample(10)
 @pytest.mark.security
 @THRESHOLDS
 @pytest.mark.parametrize(("unusual", "untreated"), [(1, 0), (3, 0), (1, -2.5), (3, -2.5)])
@@ -176,6 +179,7 @@ def test_the_outcomes_of_the_patients_with_a_dose_must_pass_the_rule(
     assert said.startswith(f"TooFewRows: where 'dose' is not {baseline}, 'y' sets") if unusual < 3 else not said
 
 
+@pytest.mark.sample(6)
 @pytest.mark.security
 @THRESHOLDS
 @pytest.mark.parametrize("unusual", [0, 1, 3])

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import combinations_with_replacement
 
 import numpy as np
 
@@ -31,10 +30,14 @@ def can_check(family: Family, columns: int, rows: float) -> bool:
 
 def expand(family: Family, x: Block, outcome: Block) -> Block:
     """Return the products whose sums the matrix reveals. x: [columns, rows], with the intercept."""
-    products = [one * other for one, other in combinations_with_replacement(x, 2)]
+    products = np.empty((count_products(family, len(x) - 1), x.shape[1]))
+    first = 0
+    for at, column in enumerate(x):
+        np.multiply(column, x[at:], out=products[first : first + len(x) - at])
+        first += len(x) - at
     if family == "Poisson":
-        products += list(x * outcome)
-    return np.array(products)
+        np.multiply(outcome, x, out=products[first:])
+    return products
 
 
 def keep_blocks(covariance: Block, terms: Sequence[str], options: RegressionOptions) -> Block:

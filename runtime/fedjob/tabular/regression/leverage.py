@@ -13,8 +13,9 @@ WᵀW = (XᵀX)⁻¹, so the leverage of a row x is |Wx|². The whitenings of th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 import numpy as np
@@ -22,7 +23,6 @@ import numpy as np
 from ...api.v1alpha1.workflows.regression import LEAST_COUNT
 from ...base.text.formatting import names_text
 from ...tensors.tree import Block
-from .sums import sum_products
 
 STEPS: Final = 8
 ROWS_PER_PARAMETER: Final = 3  # as DataSHIELD requires by default
@@ -30,6 +30,7 @@ _LEAST_DAMPING: Final = 0.01
 _ALMOST_ISOLATED: Final = 0.988  # the leverage that this damping just fails to even out, for k = 3
 _ROUNDING: Final = 1e-13  # an eigenvalue below this share of the largest stands for 0
 _NAMED_SHARE: Final = 0.15  # of the largest part of a combination
+_BLOCK_VALUES: Final = 1 << 16  # few enough to stay in the processor's cache
 
 
 class Rows(Protocol):
@@ -60,6 +61,7 @@ def find_isolating_columns(rows: Rows, names: Sequence[str]) -> list[str]:
 
 def check_site(rows: SiteRows, names: Sequence[str]) -> list[str]:
     """Return `find_isolating_columns` of one site. A small site may fail that proof and still isolate no pair."""
+    rows = rows.with_blas()
     columns = find_isolating_columns(rows, names)
     is_cleared = columns and rows.min_count == LEAST_COUNT and not rows.has_isolated_pair()
     return [] if is_cleared else columns
@@ -82,28 +84,40 @@ class SiteRows:
     """The rows of one site. columns: [columns, rows]. weights: [rows], above 0.
 
     has_own_intercept: whether the design has an indicator of this site, besides the columns.
+    uses_blas: see `with_blas`.
     """
 
     columns: Block
     weights: Block
     min_count: int
     has_own_intercept: bool
+    uses_blas: bool = False
+    _steps: list[tuple[Block, Block]] = field(default_factory=list, init=False, repr=False)  # whitening, leverages
+
+    def with_blas(self) -> SiteRows:
+        """Return the rows for a check that sends only its decision. `sums.sum_products` says why no sum may use BLAS."""
+        return replace(self, uses_blas=True)
 
     def multiply(self, whitenings: Sequence[Block]) -> Block:
         """See `Rows.multiply`."""
-        weights = self.weights * self._find_damping(whitenings)
-        return sum_products(self._centre(weights), weights)
+        products = np.zeros((len(self.columns), len(self.columns)))
+        for _, block in self._scale(self.weights * self._find_damping(whitenings)):
+            products += self._matmul(block, block.T)
+        return products
 
     def has_high_leverage(self, whitenings: Sequence[Block]) -> bool:
         """See `Rows.has_high_leverage`."""
-        leverages = self._measure(self._find_damping(whitenings[:-1]), whitenings[-1])
+        leverages = self._measure_step(len(whitenings) - 1, self._find_damping(whitenings[:-1]), whitenings[-1])
         limit = 1 / (self.min_count - 0.75)  # a little below 1/(k - 1), which rounded values would just miss
         return not (leverages < limit).all()
 
     def has_isolated_pair(self) -> bool:
         """Return whether one or two rows are almost isolated at a site with its own intercept, by trying all pairs."""
-        whitened = _find_whitening(self.multiply([])) @ self._centre(self.weights)
-        basis = np.vstack([np.sqrt(self.weights / self.weights.sum()), np.sqrt(self.weights) * whitened])
+        whitening = _find_whitening(self.multiply([]))
+        basis = np.empty((1 + len(whitening), len(self.weights)))
+        basis[0] = np.sqrt(self.weights / self.weights.sum())
+        for rows, block in self._scale(self.weights):
+            basis[1:, rows] = whitening @ block
         leverages = (basis**2).sum(axis=0)
         for row in np.flatnonzero(leverages >= _ALMOST_ISOLATED / 2):
             shared = basis[:, row] @ basis
@@ -117,17 +131,25 @@ class SiteRows:
     def _find_damping(self, whitenings: Sequence[Block]) -> Block:
         # A smooth function of every row: if only a few changed, the difference of two sums would be their values.
         damping = np.ones_like(self.weights)
-        for whitening in whitenings:
-            undamped = self._measure(damping, whitening) / damping
+        for step, whitening in enumerate(whitenings):
+            undamped = self._measure_step(step, damping, whitening) / damping
             damping = 1 / (1 + self.min_count * undamped)
             damping = np.maximum(damping, _LEAST_DAMPING)
         return damping
 
+    def _measure_step(self, step: int, damping: Block, whitening: Block) -> Block:
+        """Return each row's leverage in a step. It is kept, as every later step needs it again."""
+        if step == len(self._steps) or self._steps[step][0] is not whitening:
+            self._steps[step:] = [(whitening, self._measure(damping, whitening))]
+        return self._steps[step][1]
+
     def _measure(self, damping: Block, whitening: Block) -> Block:
         """Return each row's leverage."""
         weights = self.weights * damping
-        whitened = np.einsum("ij,jn->in", whitening, self._centre(weights))
-        leverages: Block = weights * (whitened**2).sum(axis=0)
+        leverages = np.empty_like(weights)
+        for rows, block in self._scale(weights):
+            whitened = self._matmul(whitening, block)
+            leverages[rows] = np.einsum("in,in->n", whitened, whitened)
         if not self.has_own_intercept or len(weights) < 2:
             return leverages
         shares: Block = weights / weights.sum()
@@ -137,12 +159,29 @@ class SiteRows:
         contrasts: Block = leverages / (1 - shares)
         return contrasts
 
-    def _centre(self, weights: Block) -> Block:
-        if not (self.has_own_intercept and len(weights)):
-            return self.columns
-        shifted = self.columns - self.columns[:, :1]  # so that a constant becomes exactly 0
-        centred: Block = shifted - np.average(shifted, axis=1, weights=weights, keepdims=True)
-        return centred
+    def _scale(self, weights: Block) -> Iterator[tuple[slice, Block]]:
+        """Yield blocks of rows with their positions: centred if the site has an intercept, times the weights' roots."""
+        means = np.zeros(len(self.columns))
+        if self.has_own_intercept:
+            total = weights.sum()
+            for rows, block in self._shift():
+                means += np.einsum("in,n->i", block, weights[rows]) / total
+        for rows, block in self._shift():
+            block -= means[:, None]
+            block *= np.sqrt(weights[rows])
+            yield rows, block
+
+    def _shift(self) -> Iterator[tuple[slice, Block]]:
+        """Yield copies of blocks of rows. With an intercept of the site, a constant column becomes exactly 0."""
+        origin = self.columns[:, :1] if self.has_own_intercept else 0.0
+        size = math.ceil(_BLOCK_VALUES / len(self.columns))
+        for start in range(0, len(self.weights), size):
+            rows = slice(start, start + size)
+            yield rows, np.subtract(self.columns[:, rows], origin, order="C", dtype=np.float64)
+
+    def _matmul(self, left: Block, right: Block) -> Block:
+        product: Block = left @ right if self.uses_blas else np.einsum("ij,jk->ik", left, right)
+        return product
 
 
 def _find_whitening(products: Block) -> Block:

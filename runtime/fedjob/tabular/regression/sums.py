@@ -20,6 +20,7 @@ def sum_products(columns: Block, weights: Block | float = 1.0) -> Block:
 
     Without BLAS, whose sums depend on its threads: under masks, a restarted site must repeat its very answer.
     """
+    columns = np.ascontiguousarray(columns)
     products = np.zeros((len(columns), len(columns)))
     for at, column in enumerate(columns):
         weighted = weights * column

@@ -31,7 +31,7 @@ class Rows:
         values = self.features[feature]
         # If the overall figures included the rows without a group, subtracting the groups would reveal these rows.
         members = ~np.isnan(self.groups) if group is None else self.groups == group
-        return drop_missing(values[members[: len(values)]], self.units[feature])
+        return drop_missing(values.compress(members[: len(values)]), self.units[feature])
 
     def select_numeric(self, options: StatisticsOptions) -> list[Column]:
         """Return the numeric features in all groups."""

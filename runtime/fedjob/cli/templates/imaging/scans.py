@@ -84,9 +84,13 @@ def _generate(labels, modalities):
 def _pair_files(directory, channels, read_patient):
     images = _list_volumes(directory, "images", has_series=True)
     labels = _list_volumes(directory, "labels", has_series=False)
+    numbered = {}  # the names of each case's channels
+    for name in sorted(images):
+        if match := re.fullmatch(r"(.*)_\d{4}", name):
+            numbered.setdefault(match[1], []).append(name)
     cases = []
     for name, label in sorted(labels.items()):
-        paths = (images.pop(name),) if name in images else _take_channels(images, label, name, channels)
+        paths = (images.pop(name),) if name in images else _take_channels(images, numbered, label, name, channels)
         if not read_patient and any(path.is_dir() for path in paths):
             raise ValueError(f"{paths[0]} is a directory, expected NIfTI files; convert DICOM series, as with dcm2niix")
         stated = read_patient(paths[0]) if paths[0].is_dir() else ""
@@ -117,11 +121,9 @@ def _list_volumes(directory, kind, *, has_series):
     return found
 
 
-def _take_channels(images, label, name, channels):
+def _take_channels(images, numbered, label, name, channels):
     """Remove the numbered images of a case, and return them in order."""
-    found = sorted(
-        each for each in images if each.startswith(f"{name}_") and re.fullmatch(r"\d{4}", each[len(name) + 1 :])
-    )
+    found = numbered.get(name, [])
     expected = [f"{name}_{channel:04}" for channel in range(channels)]
     if not found:
         raise ValueError(f"{label} has no image of the same name; add it, or move this file away")

@@ -18,7 +18,6 @@ from typing import Final
 import numpy as np
 
 from ....tensors.tree import Block
-from ...small_groups import count_differing
 from ..sums import Cells
 from ..tasks import Request
 from .design import Design, add_intercept
@@ -88,12 +87,15 @@ def _count_dose_contributors(design: Design, centres: Block) -> Block:
     if options.family == "Cox":
         contributes = design.is_compared_event
     centre = centres[len(design.matrix)] if options.family == "Linear" else 1
-    counts = [
-        _count_differing_outcomes(design, contributes & (column != baseline), middle)
-        for column in design.matrix
-        for baseline in _list_baselines(column)
-        for middle in (0, centre)
-    ]
+    counts = []
+    for column in design.matrix:
+        baselines = _list_baselines(column)
+        doses = {baseline: contributes & (column != baseline) for baseline in baselines}
+        counted = {
+            baseline: [_count_differing_outcomes(design, rows, middle) for middle in (0, centre)]
+            for baseline, rows in doses.items()
+        }
+        counts.append([counted[baseline] for baseline in baselines])
     capped: Block = np.minimum(np.array(counts, np.float64), options.strictest_count)
     return capped.reshape(-1, 2, 2, 3)
 
@@ -118,9 +120,9 @@ def _count_differing_outcomes(design: Design, rows: Block, middle: float) -> lis
 def _count_differing_by_side(values: Block, middle: float, magnitude: float = 0) -> list[int]:
     """Return a count for each side of the middle. magnitude: of the numbers whose rounding errors the values have."""
     scale = max(np.abs(values).max(initial=0), abs(middle), magnitude) or 1
-    deviations = np.round((values - middle) / (_ROUNDING * scale))
+    deviations, counts = np.unique(np.round((values - middle) / (_ROUNDING * scale)), return_counts=True)
     sides = [deviations < 0, deviations == 0, deviations > 0]
-    return [int((~side).sum()) + count_differing(deviations[side]) for side in sides]
+    return [len(values) - int(counts[side].max(initial=0)) for side in sides]
 
 
 def _select_members(design: Design, request: Request) -> Iterator[Block]:
@@ -146,12 +148,15 @@ def _keep_compared(design: Design, members: Block) -> Block:
 
 def _split_columns(design: Design, centres: Block) -> tuple[Block, Block]:
     """Return the indicators of everyone and of each split, in the rows that affect the fit, and which are categories."""
-    matrix = design.matrix[:, design.is_informative]
+    matrix = design.keep_informative(design.matrix)
     splits = np.vstack([np.ones(matrix.shape[1]), matrix > centres[: len(matrix), None], matrix > 0])
-    return splits, np.array(_find_combinations(splits, add_intercept(matrix, centres)))
+    return splits, _find_combinations(splits, add_intercept(matrix, centres))
 
 
-def _find_combinations(indicators: Block, columns: Block) -> list[bool]:
+def _find_combinations(indicators: Block, columns: Block) -> Block:
     """Return whether each indicator is a combination of the columns."""
     basis, _ = np.linalg.qr(columns.T)
-    return [np.allclose(basis @ (each @ basis), each, rtol=0, atol=_TOLERANCE) for each in indicators]
+    errors = (indicators @ basis) @ basis.T
+    errors -= indicators
+    is_combination: Block = np.abs(errors, out=errors).max(axis=1, initial=0) <= _TOLERANCE
+    return is_combination

@@ -99,6 +99,10 @@ class Design:
         """Return the matrix and the columns of `RegressionOptions.further_columns`."""
         return np.vstack([self.matrix, *(getattr(self, role) for role in self.options.further_columns)])
 
+    def keep_informative(self, columns: Block) -> Block:
+        """Return columns [columns, rows] with only the rows that affect the estimates."""
+        return columns if self.is_informative.all() else columns.compress(self.is_informative, axis=1)
+
     def select_all_columns(self, min_count: int, centres: Block | None = None) -> SiteRows:
         """Return every column of the model without weights, for `leverage`. centres: see `select_fitted_rows`."""
         return self._select(self.stack_columns(), np.ones(self.rows), min_count, centres)
@@ -114,9 +118,8 @@ class Design:
     def select_products(self, min_count: int, centres: Block) -> SiteRows:
         """Return the products that the covariance matrix sums, for `leverage`."""
         kept = self.is_informative
-        products = covariance.expand(
-            self.options.family, add_intercept(self.matrix[:, kept], centres), self.outcome[kept]
-        )
+        x = add_intercept(self.keep_informative(self.matrix), centres)
+        products = covariance.expand(self.options.family, x, self.outcome[kept])
         return SiteRows(products, self.weights[kept], min_count, has_own_intercept=not self.options.is_pooled)
 
     def add_up(self) -> Totals:
@@ -145,10 +148,11 @@ class Design:
         return sum_products(x * self._evaluate(x, coefficients).residual)
 
     def _select(self, columns: Block, weights: Block, min_count: int, centres: Block | None) -> SiteRows:
-        kept = self.is_informative
+        columns = self.keep_informative(columns)
+        weights = weights[self.is_informative]
         if centres is None or self.options.family == "Cox":
-            return SiteRows(columns[:, kept], weights[kept], min_count, has_own_intercept=True)
-        return SiteRows(add_intercept(columns[:, kept], centres), weights[kept], min_count, has_own_intercept=False)
+            return SiteRows(columns, weights, min_count, has_own_intercept=True)
+        return SiteRows(add_intercept(columns, centres), weights, min_count, has_own_intercept=False)
 
     def _evaluate(self, x: Block, coefficients: Block) -> families.RowTerms:
         terms = families.evaluate(self.options.family, self.outcome, self._predict(x, coefficients))
@@ -167,4 +171,7 @@ class Design:
 
 def add_intercept(columns: Block, centres: Block) -> Block:
     """Return a row of ones, and the columns minus the first of the centres."""
-    return np.vstack([np.ones(columns.shape[1]), columns - centres[: len(columns), None]])
+    x = np.empty((1 + len(columns), columns.shape[1]))
+    x[0] = 1
+    np.subtract(columns, centres[: len(columns), None], out=x[1:])
+    return x

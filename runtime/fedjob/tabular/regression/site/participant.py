@@ -152,7 +152,7 @@ class Participant(Member[Request]):
         whitenings = [np.reshape(each, (size, size)) for each in request.whitenings]
         if request.subject == "Products":
             return pack_triangle(rows.multiply(whitenings))
-        return np.array([rows.has_high_leverage(whitenings)], np.float64)
+        return np.array([rows.with_blas().has_high_leverage(whitenings)], np.float64)
 
     def _select_rows(self, request: Request) -> leverage.SiteRows:
         min_count = self._options.strictest_count

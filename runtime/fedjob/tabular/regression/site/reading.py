@@ -36,9 +36,10 @@ def read_design(table: Any, make_terms: MakeTerms | None, options: RegressionOpt
     _check_columns(read, options)
 
     rows = np.array([values for _, values in read])
-    complete = rows[:, ~np.isnan(rows).any(axis=0)]
-    weighted = complete[:, complete[2] != 0]  # a row without weight must not count towards any threshold
-    outcome, exposure, weights, offset, time, *predictors = np.ascontiguousarray(weighted[:, np.lexsort(weighted)])
+    is_complete = ~np.isnan(rows).any(axis=0)
+    has_weight = rows[2] != 0  # a row without weight must not count towards any threshold
+    kept = np.flatnonzero(is_complete & has_weight)
+    outcome, exposure, weights, offset, time, *predictors = rows.take(_sort_rows(rows, kept), axis=1)
     if (time < 0).any():
         raise ValueError(f"the time {options.time!r} has negative values; correct them")
     declared = map(_expand, predictors, options.predictors, strict=False)  # the columns of terms follow
@@ -80,6 +81,17 @@ def _read_predictor(named: Mapping[str, Any], predictor: Predictor) -> Block:
     if predictor.categories:
         return columns.encode_categories(named[predictor.name], predictor.categories, what)
     return columns.plain_numbers(named[predictor.name], what, columns.LIST_CATEGORIES)
+
+
+def _sort_rows(rows: Block, positions: Block) -> Block:
+    """Return some rows' positions in the order of `numpy.lexsort`. It reads no more columns than tell the rows apart."""
+    ranks = np.zeros(len(positions), np.int64)
+    for column in rows[::-1]:
+        values, own_ranks = np.unique(column[positions], return_inverse=True)
+        distinct, ranks = np.unique(ranks * len(values) + own_ranks, return_inverse=True)
+        if len(distinct) == len(positions):
+            break
+    return positions.take(np.argsort(ranks, kind="stable"))
 
 
 def _expand(values: Block, predictor: Predictor) -> Block:

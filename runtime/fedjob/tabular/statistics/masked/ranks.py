@@ -58,15 +58,21 @@ def select_quantiles(options: StatisticsOptions, size: int) -> list[float]:
 
 def sort_keys(values: Block) -> Block:
     """Return the keys of finite float64 values, as sorted uint64."""
+    return np.sort(to_keys(values))
+
+
+def to_keys(values: Block) -> Block:
+    """Return the key of each finite float64 value, as uint64."""
     magnitudes = np.abs(values).view(np.uint64)
-    return np.sort(np.where(values < 0, _ZERO - magnitudes, _ZERO + magnitudes))
+    return np.where(values < 0, _ZERO - magnitudes, _ZERO + magnitudes)
 
 
 def count_parts(keys: Block, level: int, prefix: int) -> Block:
     """Return the number of keys in each part of an interval: int64 [PARTS]."""
     width = PARTS ** (LEVELS - 1 - level)
-    edges = [min((prefix * PARTS + part) * width, 2**64 - 1) for part in range(PARTS + 1)]
-    return np.diff(np.searchsorted(keys, np.array(edges, np.uint64)))
+    starts = (prefix * PARTS + np.arange(PARTS, dtype=np.uint64)) * width
+    end = np.uint64(min((prefix + 1) * PARTS * width, 2**64 - 1))
+    return np.diff(np.searchsorted(keys, np.append(starts, end)))
 
 
 def find_quantiles(count: Count, sizes: Sequence[int], wanted: Sequence[Sequence[float]]) -> list[list[float]]:

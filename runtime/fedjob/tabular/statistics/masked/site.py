@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Any, override
+from typing import Any, Final, override
 
 import numpy as np
 
@@ -21,6 +21,8 @@ from .. import grids, histograms, summaries
 from ..rows import Rows, read_rows
 from . import ranks, totals
 from .requests import Request
+
+_FIRST_ROWS: Final = 1000  # which usually show that a table is diverse, so that the others need no sorting
 
 
 class Contributor(Member[Request]):
@@ -43,7 +45,7 @@ class Contributor(Member[Request]):
         by_round = (samples, rows.select_numeric(options))
         self._keys = [[ranks.sort_keys(sample.values) for sample in own] for own in by_round]
         matrix = _stack(rows)
-        self._is_diverse = len(np.unique(matrix, axis=0)) >= summaries.DIVERSE_VALUES
+        self._is_diverse = _has_diverse_rows(matrix)
         digest = hashlib.sha256(matrix.tobytes()).digest()
         super().__init__(config, keyring, Request, digest, requests=6 + 2 * ranks.LEVELS)
 
@@ -113,6 +115,11 @@ class Contributor(Member[Request]):
 
     def _select_groups(self, feature: int) -> list[summaries.Column]:
         return [self._rows.select(feature, group) for group in range(len(self._options.groups) or 1)]
+
+
+def _has_diverse_rows(matrix: Block) -> bool:
+    """Return whether a matrix has at least `summaries.DIVERSE_VALUES` distinct rows."""
+    return any(len(np.unique(rows, axis=0)) >= summaries.DIVERSE_VALUES for rows in (matrix[:_FIRST_ROWS], matrix))
 
 
 def _stack(rows: Rows) -> Block:

@@ -26,12 +26,13 @@ from ....tensors import digits
 from ....tensors.tree import Block
 from ...small_groups import is_dominated, is_small_group
 from .. import summaries
-from .ranks import sort_keys
+from .ranks import to_keys
 
 _SCALE: Final = 1 << 1074  # makes every float64 an integer
 _DIGITS: Final = 74
 _HASHES: Final = 4
-_BUCKETS: Final = 16
+_BUCKET_BITS: Final = 4
+_BUCKETS: Final = 1 << _BUCKET_BITS
 _MIXERS: Final = (0xFF51AFD7ED558CCD, 0xC4CEB9FE1A85EC53, 1)  # the finalizer of MurmurHash3
 _MOMENTS: Final = 2 * _DIGITS + _HASHES * _BUCKETS
 _POWER_DIGITS: Final = 2 * _DIGITS
@@ -107,8 +108,11 @@ def encode_powers(values: Block) -> Block:
     """Return a site's integers for the sums of third and fourth powers of a numeric feature in one group."""
     count, mean, squares = summaries.measure_moments(values)
     unit = math.sqrt(squares) or 1.0  # in which no power underflows
-    higher = [Fraction((((values - mean) / unit) ** power).sum()) * Fraction(unit) ** power for power in (3, 4)]
-    centred = [Fraction(count), Fraction(0), Fraction(squares), *higher]
+    deviations = (values - mean) / unit
+    squared = np.square(deviations)  # NumPy's higher powers of negative numbers are many times slower than products
+    cubes = Fraction((squared * deviations).sum()) * Fraction(unit) ** 3
+    fourth_powers = Fraction(np.square(squared).sum()) * Fraction(unit) ** 4
+    centred = [Fraction(count), Fraction(0), Fraction(squares), cubes, fourth_powers]
     sums = [int(_shift(centred[: power + 1], Fraction(mean)) * _SCALE**power) for power in (3, 4)]
     return digits.write_integers(sums, _POWER_DIGITS)
 
@@ -160,8 +164,8 @@ def _bound_largest_share(fourth_powers: Fraction, squares: Fraction) -> float:
 
 
 def _sketch(values: Block) -> Block:
-    hashes = sort_keys(values)
+    hashes = to_keys(values)
     for mixer in _MIXERS:
         hashes = (hashes ^ (hashes >> np.uint64(33))) * np.uint64(mixer)
-    buckets = [hashes // np.uint64(_BUCKETS**at) % np.uint64(_BUCKETS) for at in range(_HASHES)]
+    buckets = [(hashes >> (_BUCKET_BITS * at)) & (_BUCKETS - 1) for at in range(_HASHES)]
     return np.concatenate([np.bincount(each.astype(np.int64), minlength=_BUCKETS) for each in buckets])
