@@ -8,20 +8,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from ..errors import CodecError
 from . import foreign, torch_module, unsupported
-from .dtypes import CODES, ITEM_BYTES, Bytes
+from .dtypes import CODES, Bytes, numpy_code
+from .extents import address_of
 
 _FORMS = {int: "int", float: "float"}
 
 
-@dataclass(frozen=True, slots=True)
-class Leaf:
+class Leaf(NamedTuple):
     """A tensor of a tree.
 
     form: torch, numpy, int, float or scalar. source: returns its bytes [start, stop). memory: equal for
@@ -43,7 +43,7 @@ def leaf(value: Any, path: tuple[str, ...]) -> Leaf:
     is_tensor = torch is not None and isinstance(value, torch.Tensor)
     if why := unsupported.tensor(torch, value) if is_tensor else unsupported.other(value):
         raise CodecError(f"{where(path)}: {why}")
-    return _torch_leaf(torch, value) if is_tensor else _numpy_leaf(value)
+    return _torch_leaf(value) if is_tensor else _numpy_leaf(value)
 
 
 def _on_host(value: Any, path: tuple[str, ...]) -> Any:
@@ -57,48 +57,51 @@ def _numpy_leaf(value: Any) -> Leaf:
     """Describe an array, or a numpy or Python number."""
     form = "scalar" if isinstance(value, np.generic) else _FORMS.get(type(value), "numpy")
     array = np.asarray(value, dtype=np.int64 if form == "int" else None)
-    array = array.astype(array.dtype.newbyteorder("<"), copy=False)
-    item = array.dtype.itemsize
-
-    def source(start: int, stop: int) -> Bytes:
-        if array.flags.c_contiguous:
-            return array.reshape(-1).view(np.uint8)[start:stop].data
-        a, b = start // item, -(-stop // item)
-        gathered = np.concatenate(list(_gather(array, a, b)) or [array.reshape(-1)]).view(np.uint8)
-        return gathered[start - a * item : stop - a * item].data
-
-    code = CODES[array.dtype.name]
+    if not array.dtype.isnative:
+        array = array.astype(array.dtype.newbyteorder("<"))
+    code = numpy_code(array.dtype)
     is_array = form == "numpy" and array.size > 1
-    memory = (array.__array_interface__["data"][0], code, array.shape, array.strides) if is_array else None
-    return Leaf(code, array.shape, form, source, memory)
+    memory = (address_of(array), code, array.shape, array.strides) if is_array else None
+    return Leaf(code, array.shape, form, partial(_read_array, array), memory)
 
 
-def _torch_leaf(torch: Any, tensor: Any) -> Leaf:
+def _read_array(array: Any, start: int, stop: int) -> Bytes:
+    if array.flags.c_contiguous:
+        return array.reshape(-1).view(np.uint8).data[start:stop]  # type: ignore[no-any-return]
+    item = array.itemsize
+    a, b = start // item, -(-stop // item)
+    gathered = np.concatenate(list(_gather(array, a, b)) or [array.reshape(-1)]).view(np.uint8)
+    return gathered[start - a * item : stop - a * item].data
+
+
+def _torch_leaf(tensor: Any) -> Leaf:
     code = CODES[str(tensor.dtype).removeprefix("torch.")]
-    live = tensor.detach().resolve_conj().resolve_neg()
-    item, on_gpu = ITEM_BYTES[code], live.device.type == "cuda"
+    live = tensor.detach().resolve_neg()
+    shape = tuple(live.shape)
     torch_module.synchronize(live)
-
-    def flat(a: int, b: int) -> Any:
-        """Return elements [a, b) as bytes: a view if the tensor is contiguous, else a copy."""
-        if live.is_contiguous():
-            # A tensor of one element counts as contiguous whatever its strides are.
-            return live.as_strided((live.numel(),), (1,))[a:b].view(torch.uint8)
-        return torch.cat(list(_gather(live, a, b))).view(torch.uint8)
-
-    def source(start: int, stop: int) -> Bytes:
-        a, b = start // item, -(-stop // item)
-        data = flat(a, b)[start - a * item : stop - a * item]
-        if on_gpu:
-            # Pinned memory allows copies at full bus speed; torch's caching allocator reuses it for each chunk.
-            staged = torch.empty(data.numel(), dtype=torch.uint8, pin_memory=True, device="cpu")
-            staged.copy_(data)
-            data = staged
-        return torch_module.view_bytes(data.cpu())
-
     # Identifies tied weights, which `state_dict` returns under two names.
-    memory = (str(live.device), live.data_ptr(), code, tuple(live.shape), live.stride()) if live.numel() else None
-    return Leaf(code, tuple(tensor.shape), "torch", source, memory)
+    memory = (live.device, live.data_ptr(), code, shape, live.stride()) if live.numel() else None
+    return Leaf(code, shape, "torch", partial(_read_tensor, live), memory)
+
+
+def _read_tensor(live: Any, start: int, stop: int) -> Bytes:
+    if live.is_cpu and live.is_contiguous():
+        return torch_module.view_bytes(live)[start:stop]
+    torch = torch_module.loaded()
+    item = live.element_size()
+    a, b = start // item, -(-stop // item)
+    if live.is_contiguous():
+        # A tensor of one element counts as contiguous whatever its strides are.
+        elements = live.as_strided((live.numel(),), (1,))[a:b]
+    else:
+        elements = torch.cat(list(_gather(live, a, b)))
+    data = elements.view(torch.uint8)[start - a * item : stop - a * item]
+    if live.is_cuda:
+        # Pinned memory allows copies at full bus speed; torch's caching allocator reuses it for each chunk.
+        staged = torch.empty(data.numel(), dtype=torch.uint8, pin_memory=True, device="cpu")
+        staged.copy_(data)
+        data = staged
+    return torch_module.view_bytes(data.cpu())
 
 
 def _gather(tensor: Any, a: int, b: int) -> Iterator[Any]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, lru_cache
 from typing import Any
 
 import numpy as np
@@ -20,6 +20,12 @@ NAMES = {  # torch, numpy and ml_dtypes agree on these names
     "U32": "uint32", "U16": "uint16", "U8": "uint8", "BOOL": "bool",
 }  # fmt: skip
 CODES = {name: code for code, name in NAMES.items()}
+
+
+@lru_cache(maxsize=64)  # numpy takes microseconds to name a dtype
+def numpy_code(dtype: np.dtype[Any]) -> str:
+    """Return the safetensors code for a numpy dtype of any byte order; "" if it has none."""
+    return CODES.get(dtype.name, "")
 
 
 @cache

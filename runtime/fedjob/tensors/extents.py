@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import ctypes
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Any
+from functools import lru_cache
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from . import torch_module
 
 
-@dataclass(frozen=True, slots=True)
-class Extent:
+class Extent(NamedTuple):
     """The memory of a tensor; equal for two names of one tensor. address: of its first element. strides: in bytes."""
 
     device: str
@@ -25,33 +25,51 @@ class Extent:
     @property
     def bounds(self) -> tuple[int, int]:
         """The addresses [start, stop) that enclose all elements."""
-        reaches = [(size - 1) * stride for size, stride in zip(self.shape, self.strides, strict=True)]
-        start = self.address + sum(reach for reach in reaches if reach < 0)
-        stop = self.address + sum(reach for reach in reaches if reach > 0) + self.item_bytes
-        return start, stop
+        start, stop = _find_reach(self.shape, self.strides)
+        return self.address + start, self.address + stop + self.item_bytes
 
     @property
     def repeats_elements(self) -> bool:
         """Whether several elements have the same address, as in an expanded view."""
-        if any(size > 1 and not stride for size, stride in zip(self.shape, self.strides, strict=True)):
+        if 0 in self.strides and any(n > 1 and not stride for n, stride in zip(self.shape, self.strides, strict=True)):
             return True
         start, stop = self.bounds
         return stop - start < math.prod(self.shape) * self.item_bytes
 
 
+@lru_cache(maxsize=256)  # the tensors of a model have few distinct shapes
+def _find_reach(shape: tuple[int, ...], strides: tuple[int, ...]) -> tuple[int, int]:
+    """Return the lowest and the highest offset of an element from the first one."""
+    reaches = [(size - 1) * stride for size, stride in zip(shape, strides, strict=True)]
+    return sum(reach for reach in reaches if reach < 0), sum(reach for reach in reaches if reach > 0)
+
+
+def address_of(data: np.ndarray[Any, Any] | memoryview) -> int:
+    """Return the address of the first element of an array or a view."""
+    try:
+        return ctypes.addressof(ctypes.c_char.from_buffer(data))  # three times as fast as the array interface
+    except TypeError, ValueError:  # it is read-only, not contiguous, empty, or of a dtype such as bfloat16
+        return int(np.asarray(data).__array_interface__["data"][0])
+
+
 def extent_of(value: Any) -> Extent | None:
     """Return the extent of an array or a plain torch tensor; None for an empty one and for any other value."""
     if isinstance(value, np.ndarray):
-        device, address, item_bytes = "cpu", value.__array_interface__["data"][0], value.itemsize
+        device, address, item_bytes = "cpu", address_of(value), value.itemsize
         strides = value.strides
     elif is_plain_tensor(value):
-        device, address, item_bytes = str(value.device), value.data_ptr(), value.element_size()
-        strides = tuple(stride * item_bytes for stride in value.stride())
+        device, address, item_bytes = (
+            "cpu" if value.is_cpu else str(value.device),
+            value.data_ptr(),
+            value.element_size(),
+        )
+        strides = tuple([stride * item_bytes for stride in value.stride()])
     else:
         return None
-    if not address or 0 in value.shape:
+    shape = tuple(value.shape)
+    if not address or 0 in shape:
         return None
-    return Extent(device, address, item_bytes, tuple(value.shape), strides)
+    return Extent(device, address, item_bytes, shape, strides)
 
 
 def is_plain_tensor(value: Any) -> bool:
@@ -67,9 +85,8 @@ def overlapping(extents: Iterable[Extent]) -> set[Extent]:
     """Return the extents whose bounds overlap those of a different one, such as a matrix and its transpose."""
     found = set[Extent]()
     farthest, farthest_stop = None, 0  # of the extents so far, the one that ends last
-    for extent in sorted(set(extents), key=lambda each: (each.device, each.bounds)):
-        start, stop = extent.bounds
-        if farthest is None or farthest.device != extent.device:
+    for device, (start, stop), extent in sorted((each.device, each.bounds, each) for each in set(extents)):
+        if farthest is None or farthest.device != device:
             farthest_stop = 0
         elif start < farthest_stop:
             found |= {extent, farthest}

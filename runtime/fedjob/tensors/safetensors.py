@@ -27,11 +27,13 @@ import bisect
 import copy
 import json
 import math
+import re
 import struct
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache, partial
+from itertools import groupby
 from typing import Any
 
 import numpy as np
@@ -50,6 +52,9 @@ if sys.byteorder != "little":  # safetensors is little-endian, as is all hardwar
 
 MAX_HEADER_BYTES = limits.FILE_HEADER.value
 _SMALL_HEADER_BYTES = 64 << 10
+_LARGE_HEADER_BYTES = 4 << 20  # about 20,000 tensors; no cache keeps a larger header
+_LARGE_SKELETON_CHARACTERS = _LARGE_HEADER_BYTES // 2
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _WIDEN_ELEMENTS = 1 << 18  # 1 MiB of scratch: 7 GiB/s of bfloat16 (measured)
 # Most brackets, and most colons, in a header per tensor: 3 and 4 for its entry, the rest for its place in the skeleton.
 _MARKS_A_TENSOR = 6
@@ -154,6 +159,25 @@ class Layout:
         return {s.name: s for s in self.specs}
 
     @cached_property
+    def coalesced(self) -> Layout:
+        """The same file with each run of adjacent tensors of one dtype as a single vector, named after the first."""
+        vectors = []
+        for dtype, run in groupby(self.data_order, key=lambda spec: spec.dtype):
+            specs = list(run)
+            start = specs[0].start
+            stop = specs[-1].stop
+            vectors.append(TensorSpec(specs[0].name, dtype, ((stop - start) // ITEM_BYTES[dtype],), start, stop))
+        layout = Layout(tuple(vectors))
+        layout.__dict__["header"] = self.header
+        return layout
+
+    @cached_property
+    def _notes(self) -> tuple[Mapping[str, str], Mapping[str, str]]:
+        """The forms and the own dtypes that the skeleton records, each by tensor name."""
+        leaves = _leaves(self)
+        return {leaf["x"]: leaf["f"] for leaf in leaves}, {leaf["x"]: leaf["o"] for leaf in leaves if "o" in leaf}
+
+    @cached_property
     def expanded(self) -> Layout:
         """The layout of a packed file with data under every name; that of any other file itself."""
         if not self.ties:
@@ -166,9 +190,10 @@ class Layout:
 def place_specs(specs: Sequence[TensorSpec]) -> tuple[TensorSpec, ...]:
     """Return specs with the offsets that `flatten` gives to tensors of these dtypes and shapes."""
     placed, start = {}, 0
+    # Widest dtypes first, so that every tensor starts at a multiple of its item size.
     for spec in sorted(specs, key=lambda spec: -ITEM_BYTES[spec.dtype]):
         stop = start + spec.count * ITEM_BYTES[spec.dtype]
-        placed[spec.name] = replace(spec, start=start, stop=stop)
+        placed[spec.name] = TensorSpec(spec.name, spec.dtype, spec.shape, start, stop)
         start = stop
     return tuple(placed[spec.name] for spec in specs)
 
@@ -189,7 +214,11 @@ def header_length(prefix: Bytes, most: int = MAX_HEADER_BYTES) -> int:
 
 def parse(header: Bytes) -> Layout:
     """Parse length prefix and header. Raises CodecError for anything but a valid safetensors header."""
-    return _parse_small(bytes(header)) if len(header) <= _SMALL_HEADER_BYTES else _parse(bytes(header))
+    if len(header) <= _SMALL_HEADER_BYTES:
+        return _parse_small(bytes(header))
+    if len(header) <= _LARGE_HEADER_BYTES:
+        return _parse_large(bytes(header))
+    return _parse(bytes(header))
 
 
 def _parse(header: bytes) -> Layout:
@@ -222,7 +251,9 @@ def _parse(header: bytes) -> Layout:
     return layout
 
 
-_parse_small = lru_cache(maxsize=16)(_parse)  # the updates of all sites have the same header
+# The models of all rounds have the same header, and so have the updates of all sites.
+_parse_small = lru_cache(maxsize=16)(_parse)
+_parse_large = lru_cache(maxsize=3)(_parse)
 
 
 def _text(metadata: Any, key: str) -> str:
@@ -362,20 +393,21 @@ def flatten(tree: Any, chosen: Chosen | None = None) -> Encoder:
     taken = _Taken(chosen)
     root = taken.apart(tree, ())
     leaves = taken.leaves
-    # Widest dtypes first, so that every tensor starts at a multiple of its item size.
-    order = sorted(leaves, key=lambda name: -ITEM_BYTES[leaves[name].dtype])
-    specs, at = {}, 0
-    for name in order:
-        dtype, shape = leaves[name].dtype, leaves[name].shape
-        size = math.prod(shape) * ITEM_BYTES[dtype]
-        specs[name] = TensorSpec(name, dtype, shape, at, at + size)
-        at += size
-    text = json.dumps({"d": []} if root is None else root, separators=(",", ":"))
+    skeleton = json.dumps({"d": []} if root is None else root, separators=(",", ":"), check_circular=False)
     framework = TORCH if any(leaf.form == "torch" for leaf in leaves.values()) else ""
-    layout = Layout(tuple(specs[name] for name in leaves), text, framework)
-    return Encoder(
-        layout, tuple((specs[name], leaves[name].source) for name in order), tuple(taken.left), taken.left_bytes
-    )
+    lay_out = _lay_out_cached if len(skeleton) <= _LARGE_SKELETON_CHARACTERS else _lay_out
+    layout = lay_out(tuple((name, leaf.dtype, leaf.shape) for name, leaf in leaves.items()), skeleton, framework)
+    sources = tuple((spec, leaves[spec.name].source) for spec in layout.data_order)
+    return Encoder(layout, sources, tuple(taken.left), taken.left_bytes)
+
+
+def _lay_out(tensors: tuple[tuple[str, str, tuple[int, ...]], ...], skeleton: str, framework: str) -> Layout:
+    """Return the layout of tensors, each given by name, dtype and shape."""
+    specs = [TensorSpec(name, dtype, shape, 0, 0) for name, dtype, shape in tensors]
+    return Layout(place_specs(specs), skeleton, framework)
+
+
+_lay_out_cached = lru_cache(maxsize=3)(_lay_out)  # a script sends the same tensors in every round
 
 
 @dataclass
@@ -543,7 +575,7 @@ class Decoder:
             if spec.name in without_data:
                 continue
             form = self._forms.get(spec.name) or sent.get(spec.name) or _native_form(layout.framework)
-            wide = max(own.get(spec.name, spec.dtype), spec.dtype, key=ITEM_BYTES.__getitem__)
+            wide = max(own[spec.name], spec.dtype, key=ITEM_BYTES.__getitem__) if spec.name in own else spec.dtype
             offered = given.get(spec.name)
             takes = form not in _NUMERIC and staging.accepts(spec.name, offered, spec.shape)
             place = _place(offered, spec.shape, wide, form) if takes or isinstance(offered, np.ndarray) else None
@@ -558,8 +590,9 @@ class Decoder:
                 self._narrow.append((memory[spec.name], spec.dtype, wide))
             # Narrower data goes to the end of its tensor's memory and is widened in place: no second copy.
             self._aim(spec, memory[spec.name][spec.start - spec.stop :])
-        last = {staging.place(target): i for i, (_, _, target) in enumerate(self._targets)}
-        self._overwritten = set(range(len(self._targets))) - set(last.values())
+        if given:  # new tensors share no memory
+            last = {staging.place(target): i for i, (_, _, target) in enumerate(self._targets)}
+            self._overwritten = set(range(len(self._targets))) - set(last.values())
 
     def _aim(self, spec: TensorSpec, target: memoryview | staging.Staged) -> None:
         if spec.stop > spec.start:
@@ -626,12 +659,14 @@ def view(file: memoryview) -> Any:
 
 def forms(layout: Layout) -> dict[str, str]:
     """Return tensor name -> form at the sender ("torch", "numpy", …)."""
-    return {leaf["x"]: leaf["f"] for leaf in _leaves(layout)}
+    sent, _ = layout._notes
+    return dict(sent)
 
 
 def own_dtypes(layout: Layout) -> dict[str, str]:
     """Return tensor name -> own dtype, for the tensors that the file stores in another dtype."""
-    return {leaf["x"]: leaf["o"] for leaf in _leaves(layout) if "o" in leaf}
+    _, own = layout._notes
+    return dict(own)
 
 
 def _leaves(layout: Layout) -> list[structure.Node]:
@@ -661,7 +696,7 @@ def _is_odd(leaf: structure.Node, spec: TensorSpec) -> bool:
 
 def _no_name(name: str) -> str:
     """Return why a tensor cannot have this name; "" if it can."""
-    if any("\ud800" <= c <= "\udfff" for c in name):  # a lone surrogate
+    if _SURROGATE.search(name):
         return "the name is not valid Unicode"
     most = limits.TENSOR_NAME.value
     return f"the name is longer than {most} bytes" if len(name.encode()) > most else ""
@@ -675,7 +710,7 @@ def _allocate(shape: tuple[int, ...], dtype: str, form: str) -> tuple[Any, memor
     if form == "torch" and (torch := torch_module.needed()):
         # An explicit device: the script may have changed the default.
         tensor = torch.empty(shape, dtype=getattr(torch, NAMES[dtype]), device="cpu")
-        return tensor, torch_module.view_bytes(tensor.reshape(-1).view(torch.uint8))
+        return tensor, torch_module.view_bytes(tensor)
     array: Any = np.empty(shape, numpy_dtype(dtype))
     target = array.reshape(-1).view(np.uint8).data
     return (_Numeric(array, form) if form in _NUMERIC else array), target
@@ -687,9 +722,9 @@ def _place(own: Any, shape: tuple[int, ...], dtype: str, form: str) -> tuple[Any
         fits = own.dtype == numpy_dtype(dtype) and own.shape == shape and own.flags.c_contiguous and own.flags.writeable
         return (own, own.reshape(-1).view(np.uint8).data) if fits else None
     if form == "torch" and (torch := torch_module.loaded()) and isinstance(own, torch.Tensor):
-        same = own.dtype == getattr(torch, NAMES[dtype]) and tuple(own.shape) == shape
-        if same and own.device.type == "cpu" and own.is_contiguous():
-            return own, torch_module.view_bytes(own.detach().reshape(-1).view(torch.uint8))
+        same = own.dtype == getattr(torch, NAMES[dtype]) and own.shape == shape
+        if same and own.is_cpu and own.is_contiguous():
+            return own, torch_module.view_bytes(own.detach())
     return None
 
 

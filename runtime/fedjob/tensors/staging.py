@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-import numpy as np
-
 from . import torch_module
 from .dtypes import ITEM_BYTES, NAMES
+from .extents import address_of
 
 
 def accepts(name: str, own: Any, shape: tuple[int, ...]) -> bool:
@@ -33,7 +32,7 @@ def place(target: memoryview | Staged) -> object:
     """Return a key that is equal for targets that are the same memory."""
     if isinstance(target, Staged):
         return target.place
-    return np.frombuffer(target, np.uint8).__array_interface__["data"][0], len(target)
+    return address_of(target), len(target)
 
 
 class Staged:

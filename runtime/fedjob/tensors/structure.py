@@ -37,7 +37,8 @@ def is_plain(node: Node) -> bool:
 
 def leaves(node: Node) -> Iterator[Node]:
     """Yield each tensor's node. Raises ValueError, TypeError, KeyError or AttributeError for an invalid skeleton."""
-    ((kind, value),) = ((k, v) for k, v in node.items() if k not in _BESIDE)
+    (kind,) = node.keys() - _BESIDE
+    value = node[kind]
     if kind == "x":
         hash((value, node["f"], node.get("s"), node.get("o")))
         yield node

@@ -31,14 +31,23 @@ def view_bytes(tensor: Any) -> memoryview:
     size = tensor.numel() * tensor.element_size()
     if not size:
         return memoryview(bytearray())
-    if type(tensor) is not needed().Tensor or not tensor.data_ptr():  # it may have no memory of its own
-        return memoryview(tensor.numpy()).cast("B")
+    if not _has_plain_memory(tensor, size):
+        flat = tensor.as_strided((tensor.numel(),), (1,))
+        return memoryview(flat.view(loaded().uint8).numpy())
     interface = {"version": 3, "shape": (size,), "typestr": "|u1", "data": (tensor.data_ptr(), False)}
     owner = SimpleNamespace(__array_interface__=interface, tensor=tensor)
     return np.asarray(owner).data
 
 
+def _has_plain_memory(tensor: Any, size_bytes: int) -> bool:
+    """Return whether a contiguous tensor's values are the bytes at its address."""
+    if type(tensor) is not needed().Tensor or tensor.is_neg() or not tensor.data_ptr():
+        return False
+    stop = tensor.storage_offset() * tensor.element_size() + size_bytes
+    return bool(stop <= tensor.untyped_storage().nbytes())
+
+
 def synchronize(tensor: Any) -> None:
     """Wait for all streams of a tensor's GPU: a copy waits only for the current stream of its thread."""
-    if tensor.device.type in ("cuda", "xpu"):
+    if tensor.is_cuda or tensor.is_xpu:
         getattr(loaded(), tensor.device.type).synchronize(tensor.device)

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from . import named_tuples
-from .dtypes import CODES
+from .dtypes import CODES, numpy_code
 
 _DENSE = f"send a dense tensor of {', '.join(CODES)}"
 _INSTEAD = {  # by class name: the libraries need not be installed
@@ -37,23 +37,32 @@ def tensor(torch: Any, value: Any) -> str:
         return f"{_a(kind)} cannot be sent: {instead}"
     if value.is_nested:
         return f"a nested tensor cannot be sent: {_INSTEAD['NestedTensor']}"
-    what = f"a {value.layout} tensor of {value.dtype} on {value.device} cannot be sent"
+    advice = _tensor_advice(torch, value)
+    return advice and f"a {value.layout} tensor of {value.dtype} on {value.device} cannot be sent: {advice}"
+
+
+def _tensor_advice(torch: Any, value: Any) -> str:
     if value.layout != torch.strided:
-        return f"{what}: send value.to_dense()"
-    if value.device.type == "meta":
-        return f"{what}: it holds no data; load or initialize the model first"
+        return "send value.to_dense()"
+    if value.is_meta:
+        return "it holds no data; load or initialize the model first"
     if value.is_quantized:
-        return f"{what}: send value.dequantize()"
+        return "send value.dequantize()"
     if value.is_complex():
-        return f"{what}: send torch.view_as_real(value)"
+        return "send torch.view_as_real(value)"
     if str(value.dtype).removeprefix("torch.") not in CODES:
-        return f"{what}: {_DENSE}"
-    reach = (
-        value.storage_offset() + sum((n - 1) * step for n, step in zip(value.shape, value.stride(), strict=True)) + 1
-    )
+        return _DENSE
+    reach = value.storage_offset() + _count_spanned(value)
     if value.numel() and value.untyped_storage().nbytes() < reach * value.element_size():
-        return f"{what}: its storage was freed; gather the full parameters first (FSDP: full_state_dict)"
+        return "its storage was freed; gather the full parameters first (FSDP: full_state_dict)"
     return ""
+
+
+def _count_spanned(value: Any) -> int:
+    """Return the number of elements in a tensor's storage from its first to its last."""
+    if value.is_contiguous():
+        return int(value.numel())
+    return int(sum((n - 1) * step for n, step in zip(value.shape, value.stride(), strict=True))) + 1
 
 
 def other(value: Any) -> str:
@@ -88,7 +97,7 @@ def named_tuple(value: Any) -> str:
 
 def _array(value: Any, kind: str) -> str:
     dtype = value.dtype
-    if dtype.name not in CODES:
+    if not numpy_code(dtype):
         return f"dtype {dtype} cannot be sent: {_dtype_advice(dtype)}"
     if isinstance(value, np.ndarray) and type(value) not in _PLAIN_ARRAYS:
         instead = _INSTEAD.get(kind, "it would arrive as a plain array; send numpy.array(value)")

@@ -14,6 +14,7 @@ import numpy as np
 from ..tensors import model_buffers
 from ..tensors.conversion import SLICE_ELEMENTS, round_into, widened
 from ..tensors.dtypes import FLOATS, ITEM_BYTES
+from ..tensors.extents import address_of
 from ..tensors.precision import largest, peak, rounded
 from ..tensors.safetensors import TensorSpec, own_dtypes
 from ..tensors.tree import BLOCK_ELEMENTS, Block, LazyTree, Tree, finite
@@ -165,7 +166,7 @@ def _sum_slices(
 def _allocate_rows(count: int, length: int) -> Block:
     """Return float64 [count, length] that starts with a cache line, so that no vector load straddles two."""
     space = np.empty(count * length + _LINE_ELEMENTS)
-    skipped = -space.ctypes.data // space.itemsize % _LINE_ELEMENTS
+    skipped = -address_of(space) // space.itemsize % _LINE_ELEMENTS
     return space[skipped : skipped + count * length].reshape(count, length)
 
 

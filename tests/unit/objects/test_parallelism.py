@@ -73,6 +73,19 @@ def test_each_chunk_arrives_once_although_connections_fail_or_hang(seed):
     assert sorted(arrived) == [*whole, (1, 0, 9)]
 
 
+@pytest.mark.parametrize("chunks", [17, 20, 28, 64])
+def test_no_chunk_is_requested_twice_while_a_slow_link_is_busy(chunks):
+    schedule = Schedule([Range(0, 0, chunks * CHUNK_BYTES)])
+    queued, ticks = [], 0
+    while not schedule.done:
+        while request := schedule.next(8, 16 * CHUNK_BYTES, ticks * 0.05):
+            queued.append(request)
+        ticks += 1
+        if ticks % 5 == 0:  # the link carries four chunks a second, in order
+            schedule.arrived(queued.pop(0), ticks * 0.05)
+    assert (ticks, queued) == (5 * chunks, [])
+
+
 def test_leases_share_the_budget_with_streams_and_lapse():
     windows = Windows(100)
     assert [windows.lease(site, 1000, 0.0) for site in "abc"] == [64, 36, 1]

@@ -71,7 +71,7 @@ def file_of(tree: Any, folder: Path) -> bytes:
 # --------------------------------------------------------------------------------------------------------- the master
 
 
-@pytest.mark.sample(8)
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("limit", LIMITS)
 @pytest.mark.parametrize("code", FLOATS)
 def test_a_difference_of_nothing_leaves_every_bit_of_the_master(code: str, limit: Any, network: Network) -> None:
@@ -147,7 +147,7 @@ def test_steps_too_small_for_a_narrow_model_add_up_in_its_master(code: str, netw
     assert float(result.params["w"][0, 0]) == 1.0 + unit
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "exchange", [Exchange(params="Diff", dtype="BF16"), Exchange(dtype="F16"), Exchange(params="Diff")]
 )

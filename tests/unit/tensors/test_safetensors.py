@@ -416,3 +416,18 @@ def test_the_data_may_come_in_any_order_behind_the_header() -> None:
     assert decoder.tree()["a"].tolist() == list(range(10))
     with pytest.raises(CodecError, match="before the header"):
         Decoder().write_at(3, b"x")
+
+
+def test_a_model_of_many_tensors_is_laid_out_and_parsed_once() -> None:
+    tree = {f"layers.{at}.weight": np.zeros(2, np.float32) for at in range(1000)}
+    layout = flatten(tree).layout
+    assert flatten({name: each + 1 for name, each in tree.items()}).layout is layout
+    assert parse(bytearray(layout.header)) is parse(layout.header)
+    assert flatten(tree | {"layers.7.weight": np.zeros(3, np.float32)}).layout.by_name["layers.7.weight"].shape == (3,)
+
+
+def test_a_coalesced_layout_has_one_vector_for_adjacent_tensors_of_a_dtype() -> None:
+    layout = flatten({"a": np.zeros((2, 3), "f4"), "n": 1, "b": np.zeros(4, "f4"), "i": np.zeros(1, "i4")}).layout
+    vectors = [(spec.dtype, spec.shape, spec.start) for spec in layout.coalesced.specs]
+    assert vectors == [("I64", (1,), 0), ("F32", (10,), 8), ("I32", (1,), 48)]
+    assert layout.coalesced.size == layout.size

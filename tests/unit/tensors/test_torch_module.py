@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import torch
 
+from fedjob.errors import CodecError
 from fedjob.tensors.safetensors import Decoder, flatten
 
 TREE: Any = {
@@ -66,3 +67,11 @@ def test_where_torch_is_not_installed_tensors_arrive_as_arrays(monkeypatch: pyte
     assert {type(value) for value in got.values()} == {np.ndarray}
     assert (got["w"] == np.arange(6.0).reshape(2, 3).T).all()
     assert flatten({"w": np.ones(2)}).layout.specs[0].shape == (2,)
+
+
+def test_a_storage_that_shrinks_after_encoding_is_not_read() -> None:
+    tensor = torch.ones(1024)
+    encoder = flatten({"w": tensor})
+    tensor.untyped_storage().resize_(8)
+    with pytest.raises(CodecError, match="w: failed to read its data"):
+        encoder.read(0, encoder.layout.size)

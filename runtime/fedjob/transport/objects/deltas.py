@@ -58,6 +58,8 @@ class Run(NamedTuple):
 
 def match_runs(layout: Layout, base: Layout | None, start: int, stop: int) -> list[Run]:
     """Return the runs for bytes [start, stop) of a file. Tensors match by name, dtype and shape."""
+    if base is not None and base.header == layout.header:
+        layout = base = layout.coalesced  # all tensors match
     runs: list[Run] = []
     for run in _list_tensor_runs(layout, base, start, stop):
         if runs and run.continues(runs[-1]):

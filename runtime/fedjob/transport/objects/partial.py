@@ -239,7 +239,8 @@ class _FiniteScan:
                 return
             offset, data = 0, bytes(self._head)
             self._head = bytearray()
-        self._look(self._layout, offset, memoryview(data))
+        if not _is_all_finite(self._layout, offset, memoryview(data)):
+            self._look(self._layout, offset, memoryview(data))
 
     def _look(self, layout: Layout, offset: int, data: memoryview) -> None:
         for spec, first, last in layout.overlapping(offset, offset + len(data)):
@@ -251,6 +252,18 @@ class _FiniteScan:
             at = layout.data_start + spec.start - offset
             if not finite(_numbers(data[at + first : at + last], spec.dtype)):
                 self.found[spec.name] = None
+
+
+def _is_all_finite(layout: Layout, offset: int, data: memoryview) -> bool:
+    """Return whether the floats in a chunk are whole and finite, in one pass over all adjacent tensors of a dtype."""
+    for spec, first, last in layout.coalesced.overlapping(offset, offset + len(data)):
+        if spec.dtype not in FLOATS:
+            continue
+        at = layout.data_start + spec.start - offset
+        is_cut = first % ITEM_BYTES[spec.dtype] or last % ITEM_BYTES[spec.dtype]
+        if is_cut or not finite(_numbers(data[at + first : at + last], spec.dtype)):
+            return False
+    return True
 
 
 def _numbers(data: memoryview, dtype: str) -> Any:

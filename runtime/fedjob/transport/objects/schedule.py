@@ -2,6 +2,7 @@
 
 Each range is a request of its own, so a fast connection carries more of them. When no new range may start, a late
 one is requested again on an idle connection, so that the slowest connection does not decide when the transfer ends.
+A request that only waits for its turn on a slow link is not late, and a second one would take the link's time.
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ class Schedule:
         self.open: list[Request] = []
         self._durations: deque[float] = deque(maxlen=64)
         self._last: dict[int, tuple[float, float]] = {}  # duration and end of the last request, by connection
+        self._began_at, self._last_arrival_at = math.inf, -math.inf
+        self._arrived_bytes = 0
         self._failures = Counter[int]()
         self._rests_until: dict[int, float] = {}
 
@@ -71,12 +74,19 @@ class Schedule:
         usual = statistics.median(self._durations) if self._durations else math.inf
         if self._waiting and self._waiting[0].start < self.before:
             return self._start(self._take(chunks), chunk_bytes, usable, usual, now)
-        if in_flight > window / 2:  # the link is still busy
+        if in_flight > window / 2 or self._may_be_draining(in_flight, now):  # the link is still busy
             return None
         idle = sorted(set(usable) - {request.connection for request in self.open})
         newest = {request.range: request.since for request in self.open}
         late = [wanted for wanted, since in newest.items() if now - since > _LATE * usual]
         return self._start(late[0], chunk_bytes, idle, usual, now) if late and idle else None
+
+    def _may_be_draining(self, in_flight: int, now: float) -> bool:
+        """Return whether the bytes in flight may still be on their way, at the rate of the transfer so far."""
+        if not self._arrived_bytes:
+            return True
+        seconds_per_byte = (self._last_arrival_at - self._began_at) / self._arrived_bytes
+        return now - self._last_arrival_at < _LATE * in_flight * seconds_per_byte
 
     def arrived(self, request: Request, now: float) -> None:
         """Close all requests for the range of this one."""
@@ -85,6 +95,9 @@ class Schedule:
             if each.since <= request.since:
                 self._last[each.connection] = (now - each.since, now)
         self._durations.append(now - request.since)
+        self._began_at = min(self._began_at, request.since)
+        self._last_arrival_at = now
+        self._arrived_bytes += request.window_bytes
         del self._failures[request.connection]
 
     def failed(self, request: Request, now: float) -> None:

@@ -26,6 +26,7 @@ from . import page_cache
 from .chunks import CHUNK_BYTES, DIGEST_BYTES, ChunkTable, digest
 
 _WORKERS = min(4, cgroups.cores())  # each holds one chunk; with more, memory and disk bandwidth are the limit
+_SMALL_TENSOR_BYTES = 32 << 10  # on average; with smaller ones, threads mostly contend for the interpreter's lock
 _FILL_ELEMENTS = 2 * BLOCK_ELEMENTS  # `LazyTree.fill` needs fewer temporary arrays than `Tree.read`
 _MARGIN_BYTES = 16  # at each end of a chunk, for elements that straddle its borders
 
@@ -47,7 +48,7 @@ class TensorFile:
     @cached_property
     def _fd(self) -> int:
         fd = os.open(self.path, os.O_RDONLY)
-        weakref.finalize(self, os.close, fd)
+        weakref.finalize(self, os.close, fd).atexit = False  # an upload may still read it while Python exits
         return fd
 
     def bytes_at(self, offset: int, size: int) -> bytes:
@@ -94,7 +95,8 @@ def write(path: Path, tree: Tree, recycled: Path | None = None) -> TensorFile:
             with one_writer:
                 write_at(f.fileno(), data, start)
 
-        _side_by_side(chunk, len(digests))
+        has_small_tensors = size < _SMALL_TENSOR_BYTES * len(tree.layout.specs)
+        _side_by_side(chunk, len(digests), workers=1 if has_small_tensors else _WORKERS)
     table = ChunkTable(size, b"".join(digests))
     stored = TensorFile(path, tree.layout, table.object_digest(), table.to_bytes())
     if isinstance(tree, LazyTree):
@@ -145,19 +147,21 @@ def _compute_into(data: Block, tree: Tree, spec: TensorSpec, first: int, last: i
         data[(start - first) * item : (stop - first) * item] = block.view(np.uint8)
 
 
-def _side_by_side(work: Callable[[int], None], count: int) -> None:
-    """Call `work(0)` to `work(count - 1)` on `_WORKERS` threads, in strides. Raises the first error."""
-    if count < 2 * _WORKERS or not threading.main_thread().is_alive():  # no pool starts while Python exits
+def _side_by_side(work: Callable[[int], None], count: int, workers: int) -> None:
+    """Call `work(0)` to `work(count - 1)` on several threads, in strides. Raises the first error."""
+    if (
+        workers == 1 or count < 2 * workers or not threading.main_thread().is_alive()
+    ):  # no pool starts while Python exits
         for i in range(count):
             work(i)
         return
 
     def share(worker: int) -> None:
-        for i in range(worker, count, _WORKERS):
+        for i in range(worker, count, workers):
             work(i)
 
-    with ThreadPoolExecutor(_WORKERS, "chunks") as pool:
-        list(pool.map(share, range(_WORKERS)))
+    with ThreadPoolExecutor(workers, "chunks") as pool:
+        list(pool.map(share, range(workers)))
 
 
 def write_values(path: Path, values: Any) -> TensorFile:
@@ -221,7 +225,7 @@ def file_table(path: Path) -> ChunkTable:
         def chunk(i: int) -> None:
             digests[i] = digest(read_at(f.fileno(), CHUNK_BYTES, i * CHUNK_BYTES))
 
-        _side_by_side(chunk, len(digests))
+        _side_by_side(chunk, len(digests), _WORKERS)
     return ChunkTable(size, b"".join(digests))
 
 
