@@ -179,6 +179,10 @@ spec:
                         enum:
                         - Examples
                         - Uniform
+                      overlap:
+                        description: 'FedAvg, FedAvgM: Whether a site trains its next round while its last update travels. It then starts from
+                          its own estimate of the global model, so the result differs, and only the final evaluation scores the global model.'
+                        type: boolean
                       buffers:
                         description: 'FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, CenteredClipping: Glob patterns for tensors that no
                           gradient trains. They add to the buffers that fedjob recognizes, as model.exchange.buffers does in every workflow.'
@@ -701,6 +705,8 @@ spec:
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
                     FedProx, FedOpt, FedAvgM, FedNova or Ditto'
+                - rule: '!(has(self.options) && has(self.options.overlap)) || self.type in [''FedAvg'', ''FedAvgM'']'
+                  message: 'options.overlap: must not be set unless type is FedAvg or FedAvgM'
                 - rule: '!(has(self.options) && has(self.options.buffers)) || self.type in [''FedBuff'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'',
                     ''FedNova'', ''FedDyn'', ''CenteredClipping'']'
                   message: 'options.buffers: must not be set unless type is FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn or CenteredClipping'
@@ -2996,8 +3002,9 @@ spec:
                                     minimum: 0
                                   model:
                                     description: 'Final, Best, Initial, or Global before the round. OwnFinal, Own: likewise, but each site has
-                                      its own model. Received, Updated: each site''s model before or after its training. Unverified: scripts may
-                                      not have loaded the job''s model. Allowed: letters and digits, starting with a letter.'
+                                      its own model. Received, Updated: each site''s model before or after its training. Estimated: each site''s
+                                      estimate of the global model, with overlap. Unverified: scripts may not have loaded the job''s model. Allowed:
+                                      letters and digits, starting with a letter.'
                                     type: string
                                     minLength: 1
                                     maxLength: 64
@@ -3067,8 +3074,9 @@ spec:
                           minimum: 0
                         model:
                           description: 'Final, Best, Initial, or Global before the round. OwnFinal, Own: likewise, but each site has its own model.
-                            Received, Updated: each site''s model before or after its training. Unverified: scripts may not have loaded the job''s
-                            model. Allowed: letters and digits, starting with a letter.'
+                            Received, Updated: each site''s model before or after its training. Estimated: each site''s estimate of the global
+                            model, with overlap. Unverified: scripts may not have loaded the job''s model. Allowed: letters and digits, starting
+                            with a letter.'
                           type: string
                           minLength: 1
                           maxLength: 64
@@ -3768,8 +3776,9 @@ spec:
             ''PeerCrossSiteEvaluation''] ? optional.of(true) : oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(false))]
             == [oldSelf.spec.?workflow.?options.?evaluate.or(oldSelf.spec.workflow.type in [''CrossSiteEvaluation'', ''PeerCrossSiteEvaluation'']
             ? optional.of(true) : oldSelf.?status.?defaultsVersion.hasValue() ? optional.none() : optional.of(false))] && [self.spec.?workflow.?options.?weighting.orValue(''Examples'')]
-            == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'',
-            ''*running_var''])] == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
+            == [oldSelf.spec.?workflow.?options.?weighting.orValue(''Examples'')] && [self.spec.?workflow.?options.?overlap.orValue(false)] ==
+            [oldSelf.spec.?workflow.?options.?overlap.orValue(false)] && [self.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])]
+            == [oldSelf.spec.?workflow.?options.?buffers.orValue([''*running_mean'', ''*running_var''])] && [self.spec.?workflow.?options.?learningRate.orValue(self.spec.workflow.type
             in [''FedBuff''] ? 1.0 : 0.1)] == [oldSelf.spec.?workflow.?options.?learningRate.orValue(oldSelf.spec.workflow.type in [''FedBuff'']
             ? 1.0 : 0.1)] && [self.spec.?workflow.?options.?maxStaleness.orValue(16)] == [oldSelf.spec.?workflow.?options.?maxStaleness.orValue(16)]
             && [self.spec.?workflow.?options.?stalenessExponent.orValue(0.5)] == [oldSelf.spec.?workflow.?options.?stalenessExponent.orValue(0.5)]

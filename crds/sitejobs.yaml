@@ -387,6 +387,10 @@ spec:
                         enum:
                         - Examples
                         - Uniform
+                      overlap:
+                        description: 'FedAvg, FedAvgM: Whether a site trains its next round while its last update travels. It then starts from
+                          its own estimate of the global model, so the result differs, and only the final evaluation scores the global model.'
+                        type: boolean
                       buffers:
                         description: 'FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn, CenteredClipping: Glob patterns for tensors that no
                           gradient trains. They add to the buffers that fedjob recognizes, as model.exchange.buffers does in every workflow.'
@@ -886,6 +890,8 @@ spec:
                     ''Swarm'', ''Split'', ''FedProx'', ''FedOpt'', ''FedAvgM'', ''FedNova'', ''Ditto'']'
                   message: 'options.weighting: must not be set unless type is FedAvg, CrossSiteEvaluation, PeerCrossSiteEvaluation, Swarm, Split,
                     FedProx, FedOpt, FedAvgM, FedNova or Ditto'
+                - rule: '!(has(self.options) && has(self.options.overlap)) || self.type in [''FedAvg'', ''FedAvgM'']'
+                  message: 'options.overlap: must not be set unless type is FedAvg or FedAvgM'
                 - rule: '!(has(self.options) && has(self.options.buffers)) || self.type in [''FedBuff'', ''FedOpt'', ''FedAvgM'', ''SCAFFOLD'',
                     ''FedNova'', ''FedDyn'', ''CenteredClipping'']'
                   message: 'options.buffers: must not be set unless type is FedBuff, FedOpt, FedAvgM, SCAFFOLD, FedNova, FedDyn or CenteredClipping'

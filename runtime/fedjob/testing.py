@@ -46,6 +46,7 @@ from .api import Site as JobSite
 from .api.config import ServerConfig, SiteConfig
 from .api.v1alpha1.workflow import Options
 from .api.v1alpha1.workflows.custom import file_of
+from .api.v1alpha1.workflows.overlap import broken_overlap_rules
 from .base.sibling_files import find_siblings, read_from
 from .jobfile import defaults
 from .local.simulation.faults import Crash, Faults, Killed
@@ -224,7 +225,8 @@ def _server_config(
     )
     _check_evaluators(spec, evaluate_only)
     of_evaluation = spec.broken_evaluation_rules(has_initial=model is not None)
-    for rule in (*of_evaluation, *defaults.broken_rules(spec, defaults.CURRENT)):
+    of_overlap = broken_overlap_rules(workflow, None, has_noise=privacy.differential is not None)
+    for rule in (*of_evaluation, *of_overlap, *defaults.broken_rules(spec, defaults.CURRENT)):
         raise ValueError(f"{'.'.join(map(str, rule.path))}: expected {rule.allowed}")
     has_initial = model is not None and (workflow.traits.starts_from_model or workflow.only_evaluates)
     workflow_file = file_of(workflow)

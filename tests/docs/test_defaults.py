@@ -28,7 +28,7 @@ LOSE_NOTHING = {
     "spec.model.exchange.params", "spec.model.exchange.dtype", "spec.server.scheduling.tolerations[].operator",
     "spec.failurePolicy.rules[].role", "spec.failurePolicy.rules[].onExitCodes.operator", "spec.suspend",
     "spec.cleanPodPolicy", "spec.privacy.secureAggregation", "spec.scheduling.tolerations[].operator",
-    "spec.privacy.peerEncryption",
+    "spec.privacy.peerEncryption", "spec.workflow.options.overlap",
 }  # fmt: skip
 
 

@@ -39,6 +39,7 @@ def broken_job(new_job, **spec):
     return job
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("options", "spec"),
     [

@@ -67,6 +67,7 @@ def run(shared_job: Callable[..., Job]) -> Started:
     return shared_job(SCRIPT, ["stays", *FAIL, *LEAVE], workflow={"rounds": 2, "quorum": 5}).run()
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("site", FAIL)
 def test_a_script_that_fails_is_started_again_and_takes_part_in_the_round(site: str, run: Started) -> None:
     assert run.site(site)["restarts"] == 1

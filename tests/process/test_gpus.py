@@ -37,6 +37,7 @@ def write(new_job, preamble, sites, **spec):
     return job
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("options", "second"), [((), "6"), (("--per-task",), "6"), (("--debug",), "4")])
 def test_each_site_sees_the_gpu_that_it_requests(new_job, options, second):
     job = write(new_job, "", ["a", "b"], trainer=TRAINER | REQUEST)

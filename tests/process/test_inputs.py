@@ -30,6 +30,7 @@ def swapped_job(new_job):
     return job
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("options", [(), ("--per-task",)])
 def test_the_job_fails_until_the_file_is_corrected(new_job, options):
     job = swapped_job(new_job)
@@ -50,6 +51,7 @@ def test_a_policy_keeps_the_names_of_the_columns_at_the_site(new_job):
     assert "egfr" not in run.log("server") + (run.folder / "status.json").read_text()
 
 
+@pytest.mark.nightly
 def test_a_masked_round_runs_again_with_the_corrected_file(new_job):
     job = new_job(SCRIPT, "abc", workflow={"rounds": 1}, privacy={"secureAggregation": "Masks"})
     for site, table in zip("abc", (USUAL, SWAPPED, USUAL), strict=True):

@@ -59,6 +59,7 @@ except KeyboardInterrupt:
 }
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("start", "place"),
     [

@@ -45,6 +45,7 @@ def test_the_report_has_the_curves_of_all_rows(new_job, spec):
     assert "from only some of the sites" not in page
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("spec", [{}, pytest.param({"server": {"aggregators": 2}}, marks=pytest.mark.nightly)])
 def test_sums_that_exceed_a_message_reach_the_server(new_job, spec):
     script = "import scored_study\n\nscored_study.main(rows=16_000)\n"

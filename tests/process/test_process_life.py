@@ -70,6 +70,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("options", "site"), [((), "a"), (("--sites", "2"), "site-001")], ids=["started", "forked"])
 def test_a_script_without_a_main_guard_can_start_workers(new_job, options, site):
     log = new_job(WITHOUT_MAIN_GUARD, "a", workflow={"rounds": 1}).run(*options).log(site)

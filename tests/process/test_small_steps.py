@@ -36,7 +36,8 @@ def run(folder, stored, *options, **spec):
     return read_values(folder / "runs/job-01/model.safetensors")["w"]
 
 
-@pytest.mark.parametrize("stored", ["bfloat16", pytest.param("float32", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("stored", ["bfloat16", "float32"])
 def test_aggregators_and_a_process_per_task_change_no_byte(stored, tmp_path):
     plain = run(tmp_path / "plain", stored)
     divided = run(tmp_path / "divided", stored, "--per-task", server={"aggregators": 2})

@@ -102,6 +102,7 @@ def test_a_job_takes_no_input_from_an_older_run_if_the_latest_has_failed(folder)
         fedjob.run(stepped_study.write(folder / "job.yaml", [last]), runs=folder / "runs")
 
 
+@pytest.mark.nightly
 def test_a_step_that_must_stay_connected_does_so_with_per_task(tmp_path):
     stepped_study.write(tmp_path / "job.yaml", stepped_study.describe_steps(SITES[:1]))
     assert call(tmp_path, "run", "--per-task")[0] == 0

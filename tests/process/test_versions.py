@@ -92,7 +92,7 @@ def read_model(run_job):
     return read
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("server", "other"), [("today", "release"), ("release", "today")])
 @pytest.mark.parametrize("name", JOBS)
 def test_a_job_with_both_versions_makes_the_model_of_the_release(name, server, other, read_model):

@@ -29,7 +29,7 @@ def new_job(tmp_path: Path) -> Iterator[Callable[..., Any]]:
 def same_in_rounds(new_job: Callable[..., Any], tmp_path: Path) -> Callable[..., Any]:
     """Run a script in one piece, and in a job whose site is killed in its second round. Compare the models."""
 
-    def compare(script: str, processes: int = 1, epochs: int = 1, **variables: str) -> Any:
+    def compare(script: str, processes: int = 1, epochs: int = 1, *, overlap: bool = False, **variables: str) -> Any:
         whole, parts, path = tmp_path / "whole.pt", tmp_path / "parts.pt", str(HERE / script)
         start = (
             ["-m", "torch.distributed.run", "--standalone", "--nproc-per-node", str(processes)] if processes > 1 else []
@@ -41,7 +41,8 @@ def same_in_rounds(new_job: Callable[..., Any], tmp_path: Path) -> Callable[...,
         environment = [{"name": name, "value": value} for name, value in {**variables, "KILL_IN_ROUND": "2"}.items()]
         trainer = {"command": ["python", path, str(epochs), str(parts)], "processesPerNode": processes}
         sites = [{"name": "a", "env": environment}]
-        run = new_job("", sites, workflow={"rounds": ROUNDS, "options": {"evaluate": True}}, trainer=trainer).start()
+        workflow = {"rounds": ROUNDS, "options": {"evaluate": True, "overlap": overlap}}
+        run = new_job("", sites, workflow=workflow, trainer=trainer).start()
         assert run.wait(200) == 0, run.story()
         assert parts.with_suffix(".killed").exists()
         one, other = torch.load(whole), torch.load(parts)

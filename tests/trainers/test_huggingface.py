@@ -31,6 +31,12 @@ def test_rounds_train_like_one_train(
         assert run.history[0].bytes_wire < run.history[0].sites["a"].bytes_whole / 10
 
 
+@pytest.mark.nightly
+def test_rounds_with_overlap_train_an_adapter_like_one_train(same_in_rounds):
+    run = same_in_rounds("hf_job.py", 1, 9, overlap=True, LORA="1", STEPS="1")
+    assert run.history[2].bytes_wire < run.history[2].sites["a"].bytes_whole / 10
+
+
 @pytest.mark.parametrize(
     ("options", "more", "message"),
     [

@@ -43,6 +43,11 @@ def test_rounds_with_fsdp_train_like_one_fit(same_in_rounds: Callable[..., Any])
     same_in_rounds("lightning_job.py", 2, FSDP="1")
 
 
+@pytest.mark.nightly
+def test_rounds_with_overlap_and_two_ranks_train_like_one_fit(same_in_rounds):
+    same_in_rounds("lightning_job.py", 2, overlap=True)
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -158,6 +158,24 @@ def test_two_sites_continue_from_their_mean(run_job, tmp_path):
 
 
 @pytest.mark.nightly
+@pytest.mark.rotate(1)
+@pytest.mark.parametrize("options", ["fsdp2 lora record kill", "fsdp2 record kill", "zero3 record kill"])
+def test_with_overlap_two_sites_continue_from_their_estimates(run_job, tmp_path):
+    def load(moment):
+        return [torch.load(tmp_path / f"{site}-{moment}.pt") for site in "ab"]
+
+    save_base(tmp_path / "base")
+    run = run_job(TRAINER, 1, "ab", workflow={"rounds": 4, "options": {"overlap": True}})
+    first, second = load("after-1"), load("after-2")
+    torch.testing.assert_close(load("before-2"), first, rtol=0, atol=0)
+    model = average(*first)
+    for start, trained, estimate in zip(first, second, load("before-3"), strict=True):
+        expected = {name: trained[name] - 0.75 * (start[name] - model[name]) for name in model}
+        torch.testing.assert_close(estimate, expected, rtol=0, atol=4 * ROUNDING, check_dtype=False)
+    assert measure_difference(run, average(*load("after-4"))) <= 16 * ROUNDING
+
+
+@pytest.mark.nightly
 @pytest.mark.rotate(2)
 @pytest.mark.parametrize("options", ["zero2 bf16 early kill", "zero3 bf16 kill", "zero3 engine frozen", "zero1 load"])
 def test_one_site_equals_the_loop_alone(run_alone, run_job):

@@ -249,6 +249,11 @@ class SiteConfig(_Config):
         return traits_of(self.workflow["type"])
 
     @property
+    def overlaps(self) -> bool:
+        """Whether this site trains its next round while its last update travels."""
+        return self.workflow.get("options", {}).get("overlap") is True and not self.traits.runs_user_code
+
+    @property
     def has_keys(self) -> bool:
         """Whether this site agrees on keys with the others."""
         return traits_of(self.workflow["type"]).sites_exchange_messages or self.masking is not None

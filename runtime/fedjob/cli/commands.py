@@ -188,7 +188,7 @@ def run(
     ] = False,
     debug: Annotated[
         bool,
-        typer.Option("--debug", help="Run all sites in one process, for `breakpoint()`, `print` and debuggers."),
+        typer.Option("--debug", help="Run all sites in one process, for debuggers or to simulate with little memory."),
     ] = False,
     output: Annotated[Output, OutputOption] = "table",
     vary: Vary = None,

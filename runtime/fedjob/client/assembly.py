@@ -49,7 +49,11 @@ class Stack:
 
 
 def assemble_layers(
-    config: SiteConfig, uplink: Uplink, warn: Warn, find_training: Callable[[], PrivateTraining | None]
+    config: SiteConfig,
+    uplink: Uplink,
+    warn: Warn,
+    report: ReportDefect,
+    find_training: Callable[[], PrivateTraining | None],
 ) -> Stack:
     """Return the layers that the site's own configuration asks for. No task of the server can change them.
 
@@ -58,7 +62,8 @@ def assemble_layers(
     1. Encryption for other sites. It is below the gate, which could not check ciphertext.
     2. The gate, which therefore checks and records exactly what leaves.
     3. The holder of models, or the masks. Both keep an update at the site and send something in its place.
-    4. Noise. It is on top, so that no other layer stores or sends an update without it.
+    4. Noise. It is on top, so that no other layer stores or sends an update without it. Overlap stores
+       updates, so it is on top only in a job without noise.
 
     find_training: returns the script's private training, once it has called `fedjob.private`.
     """
@@ -98,6 +103,10 @@ def assemble_layers(
         from ..privacy.differential_privacy.site.layer import Noiser
 
         layers.append(Noiser(layers[-1], gate, config, warn, find_training))
+    elif config.overlaps:
+        from .overlap.layer import Overlap
+
+        layers.append(Overlap(layers[-1], config, report, runs_ahead=uplink.works_beside_script))
 
     return Stack(tuple(layers), gate, keyring)
 

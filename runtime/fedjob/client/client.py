@@ -143,7 +143,7 @@ class Client:
         from .ranks.first_rank import FirstRank
 
         session = self._session
-        stack = assemble_layers(self.config, uplink, self.warn, lambda: self.private_training)
+        stack = assemble_layers(self.config, uplink, self.warn, self.report_defect, lambda: self.private_training)
         session.observers += assemble_observers(self.config, stack, self.warn, self._warnings, self._module_watch)
         session.rank = FirstRank(
             self.config, stack, session.observers, session.offer, session.forms, self._module_watch

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from ..model import FLModel
     from ..tensors.safetensors import Encoder
     from ..transport.wire import wire_pb2 as wire
@@ -39,7 +41,7 @@ class Layer:
     """A `Connection` that wraps another one. By default it changes nothing; a subclass overrides what it needs.
 
     The core calls each layer's hooks itself, so a hook never calls the layer below. It goes from the bottom layer up,
-    except in the two hooks for a result, which go down as the result does. The methods of the connection are called on
+    except in the three hooks for a result, which go down as the result does. The methods of the connection are called on
     the top layer alone, and each layer decides what it passes down.
     """
 
@@ -69,6 +71,10 @@ class Layer:
     def begin_task(self, task: wire.Task, model: FLModel) -> None:
         """Take note that the script is about to get the model of a task for the first time."""
 
+    def prepare_result(self, result: Result) -> Result:
+        """Return the script's result as it is to be encoded."""
+        return result
+
     def encode_result(self, result: Result) -> Announcement | None:
         """Return the message for the script's result, or None to leave it to the layers below and then to the core.
 
@@ -92,6 +98,14 @@ class Layer:
     def next_task(self, timeout: float | None = None) -> wire.Task | None:
         """Return the current task, which stays current until it is `done`; see `ServerConnection.next_task`."""
         return self._inner.next_task(timeout)
+
+    def confirm_task(self, task: wire.Task) -> wire.Task | wire.Verdict:
+        """Return the server's task that the script is about to answer, or why no answer can count. It may wait."""
+        return task
+
+    def find_file(self, part: wire.Part) -> Path | None:
+        """Return the file of a part that is on the site's disk, and is not to be fetched."""
+        return None
 
     def fetch(self, part: wire.Part, take: Take, kept: DownloadCache | None = None) -> None:
         """See `ServerConnection.fetch`."""

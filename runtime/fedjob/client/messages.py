@@ -26,7 +26,7 @@ from ..tensors.dtypes import Bytes
 from ..tensors.safetensors import Decoder, Encoder, Layout, difference_between, flatten, forms
 from ..tensors.stochastic_rounding import StochasticRounding
 from ..tensors.tree import Tree, from_encoder
-from ..transport.objects.chunks import whole_digest
+from ..transport.objects.chunks import CHUNK_BYTES, whole_digest
 from ..transport.objects.tensor_file import TensorFile, read_layout
 from ..transport.wire import declines
 from ..transport.wire import wire_pb2 as wire
@@ -127,10 +127,17 @@ class Source(Protocol):
 
 Memory = Callable[[str, Layout], Mapping[str, Any]]
 """Returns the tensors that a part may be received into, by name."""
+FindFile = Callable[[wire.Part], Path | None]
+"""See `Layer.find_file`. A layer that has the model on disk also keeps the base of differences."""
 
 
 def download(
-    connection: Source, task: wire.Task, known: Forms, config: SiteConfig, memory: Memory = lambda *_: {}
+    connection: Source,
+    task: wire.Task,
+    known: Forms,
+    config: SiteConfig,
+    memory: Memory = lambda *_: {},
+    find_file: FindFile = lambda _: None,
 ) -> dict[str, Any] | None:
     """Return the trees of a task, in the forms (torch, numpy) that this script sends; None if the task is over.
 
@@ -145,11 +152,12 @@ def download(
             fetched = _smallest_file(part, config)
             if task.key.kind == SUBMIT.name:  # the global model must not overwrite the one that the script submits
                 if config.params_type == ParamsType.DIFF:
-                    with _new_base(config, part.digest) as base:
-                        _take_part(connection, fetched, partial(_take_base, base), config.work)
+                    _download_base(connection, part, config)
                 continue
             decoder = Decoder(known.get(part.name, {}), fetched.size, partial(memory, part.name), part.size)
-            if part.name == "params" and needs_base:
+            if path := find_file(part):
+                take_file(path, decoder.write_at)
+            elif part.name == "params" and needs_base:
                 with _new_base(config, part.digest) as base:
                     _take_part(connection, fetched, partial(_take_both, decoder, base), config.work, Path(base.name))
             else:
@@ -164,12 +172,19 @@ def download(
     if stateful:
         trees[CONTROL] = local_rule.shift(task, control, config)
     trees.pop("keep", None)  # the script trusts it to be its own
-    if (state := kept_state.load(config.work, task.counted)) is not None:
+    if (state := kept_state.load(config.work, task.counted, is_ahead=config.overlaps)) is not None:
         trees["keep"] = state
     return trees
 
 
-def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig, paths: Sequence[Path]) -> bool:
+def store(
+    connection: Source,
+    task: wire.Task,
+    known: Forms,
+    config: SiteConfig,
+    paths: Sequence[Path],
+    find_file: FindFile = lambda _: None,
+) -> bool:
     """Download the parts of a task into files, for another process to train on. Return False if the task is over.
 
     paths: one for each part. An existing file stays, as that process may be reading it.
@@ -179,9 +194,12 @@ def store(connection: Source, task: wire.Task, known: Forms, config: SiteConfig,
             remove_temporary(path)
             with ExitStack() as stack:
                 files = [] if path.exists() else [stack.enter_context(atomic_writer(path))]
-                if part.name == "params" and _needs_base(task, config, known):
+                source = find_file(part)
+                if source is None and part.name == "params" and _needs_base(task, config, known):
                     files.append(stack.enter_context(_new_base(config, part.digest)))
-                if files:
+                if source is not None:
+                    take_file(source, partial(_take_into, files))
+                elif files:
                     _take_part(connection, _smallest_file(part, config), partial(_take_into, files), config.work)
             if part.name == "params":
                 _note_received(known, read_layout(path))
@@ -197,17 +215,27 @@ def keep_base_for_narrower_script(connection: Source, result: Result) -> None:
     Only a result shows this, so the model of the first such task is downloaded again.
     """
     task, known, config = result.task, result.forms, result.config
-    if result.received_layout is None or not _keeps_small_steps(task) or _needs_base(task, config, known):
+    has_base = config.overlaps or _needs_base(task, config, known)
+    if result.received_layout is None or not _keeps_small_steps(task) or has_base:
         return
     if not checkpoint_fit.is_narrower(getattr(result.model, "params", None), result.received_layout):
         return
-    part = next(part for part in task.parts if part.name == "params")
+    if store_base(connection, task, config):  # otherwise the result comes too late anyway
+        known[_NARROWER] = {}
+
+
+def store_base(connection: Source, task: wire.Task, config: SiteConfig) -> bool:
+    """Download the model of a task into the file for `open_base`. Return False if the task is over."""
     try:
-        with _new_base(config, part.digest) as base:
-            _take_part(connection, _smallest_file(part, config), partial(_take_base, base), config.work)
+        _download_base(connection, next(part for part in task.parts if part.name == "params"), config)
     except Gone, JobOver:
-        return  # the result comes too late anyway
-    known[_NARROWER] = {}
+        return False
+    return True
+
+
+def _download_base(connection: Source, part: wire.Part, config: SiteConfig) -> None:
+    with _new_base(config, part.digest) as base:
+        _take_part(connection, _smallest_file(part, config), partial(_take_base, base), config.work, Path(base.name))
 
 
 def _needs_base(task: wire.Task, config: SiteConfig, known: Forms) -> bool:
@@ -242,6 +270,13 @@ def _take_part(connection: Source, part: wire.Part, take: Take, folder: Path, co
         kept.discard()
         raise
     kept.finish()
+
+
+def take_file(path: Path, take: Take) -> None:
+    """Pass the bytes of a file to `take`, as a download does. Raises OSError."""
+    with path.open("rb") as file:
+        while data := file.read(CHUNK_BYTES):
+            take(file.tell() - len(data), data)
 
 
 def enclosed(part: wire.Part) -> bytes:

@@ -11,6 +11,7 @@ from ..api import FederatedJob, JobSpec, Workflow
 from ..api.defects import includes
 from ..api.v1alpha1.privacy import collusion
 from ..api.v1alpha1.traits import Model
+from ..api.v1alpha1.workflows.overlap import why_overlap_is_fixed
 from . import added_rounds
 from .changed_fields import Versions, show_value
 
@@ -229,7 +230,8 @@ def _check_against_workflow(change: Change, before: JobSpec, after: JobSpec) -> 
         return change
     masked = before.privacy.masks and after.privacy.masks
     field = _SITES if _is_site(change.field) else change.field
-    why = after.workflow.why_field_is_fixed(field.removeprefix("spec."), masked=masked)
+    field = field.removeprefix("spec.")
+    why = after.workflow.why_field_is_fixed(field, masked=masked) or why_overlap_is_fixed(after.workflow, field)
     return _refuse(change, why) if why else change
 
 

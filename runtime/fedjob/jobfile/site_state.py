@@ -31,7 +31,7 @@ def warning(lost: dict[str, str]) -> str:
     causes = ", ".join(sorted(set(lost.values())))
     return (
         f"with {causes}, the state kept at {names_text(sorted(lost))} does not carry over: a job that needs it, "
-        "as with keep, a patched trainer, SCAFFOLD or Int8Diff, fails unless it accepts SiteStateLost"
+        "as with keep, a patched trainer, SCAFFOLD, Int8Diff or overlap, fails unless it accepts SiteStateLost"
     )
 
 

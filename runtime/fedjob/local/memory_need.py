@@ -8,6 +8,7 @@ from ..base.text.formatting import bytes_text
 from ..errors import ConfigError
 
 _TRAINING_COPIES = 3  # of the model: gradients, and two moments of an optimizer such as Adam
+IN_PROCESS_ADVICE = "with --debug, all sites share one process and need less memory"
 
 
 class NoMemory(ConfigError):  # noqa: N818
@@ -34,7 +35,8 @@ class MemoryNeed:
         if left * self.site_bytes <= self.available_bytes:
             return ""
         need = f"each takes {bytes_text(self.site_bytes)} before it trains, {bytes_text(self.sites * self.site_bytes)} in all"
-        fix = f"use --sites {self._fitting} or fewer, or let each site hold less, such as only its own part of the data"
+        fewer = f"use --sites {self._fitting} or fewer"
+        fix = f"{fewer}, or let each site hold less, such as only its own part of the data; {IN_PROCESS_ADVICE}"
         return f"--sites {self.sites}: not enough memory: {need}, and {bytes_text(self._room)} is available; {fix}"
 
     @property
@@ -45,7 +47,7 @@ class MemoryNeed:
         need = (
             f"with gradients and an optimizer's state, they take about {bytes_text(self.sites * self._trained_bytes)}"
         )
-        fix = f"--sites {self._fitting} would fit"
+        fix = f"--sites {self._fitting} would fit; {IN_PROCESS_ADVICE}"
         return f"{self.sites} sites may run out of memory: {need}, and {bytes_text(self._room)} is available; {fix}"
 
     @property

@@ -9,6 +9,7 @@ import shutil
 import tempfile
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -265,10 +266,12 @@ def _issue_certificates(run: Run) -> None:
         dns_names=["localhost"],
         ip_addresses=[ADDRESS],
     )
-    write_keys(server, run.keys / SERVER)
+    issued = {run.keys / SERVER: server}
     for site in spec.sites:
-        credentials = certificates.issue(authority, authority.site(site.name), now=now, lifetime=lifetime)
-        write_keys(credentials, run.keys / site.name)
+        identity = authority.site(site.name)
+        issued[run.keys / site.name] = certificates.issue(authority, identity, now=now, lifetime=lifetime)
+    with ThreadPoolExecutor() as pool:  # each directory waits for the disk eight times
+        list(pool.map(write_keys, issued.values(), issued))
 
 
 def _provide_initial_model(run: Run, mode: Mode) -> Path | None:

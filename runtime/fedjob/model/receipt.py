@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+PENDING = "Pending"  # the reason of an accepted receipt under overlap, before the server has decided
+
 
 @dataclass(frozen=True)
 class Receipt:
     """The server's decision on a result. A receipt is true if the result was accepted.
 
-    reason: "", or why the result was refused, e.g. PastRound, NotFinite.
+    reason: "", or why the result was refused, e.g. PastRound, NotFinite. With overlap, Pending while the update travels.
     message: details; for an accepted result, what the server left out of it.
     """
 

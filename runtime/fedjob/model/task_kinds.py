@@ -16,6 +16,7 @@ DESCRIBE = "describe"  # in the meta of an offer: the server has a model, and as
 FINE_TUNED = "fine_tuned"  # in the meta of a site that only evaluates: the script has changed the weights
 KEEPS_TENSORS = "keeps_tensors"  # in the meta of an update: the site has tensors on which its scores may rest
 SCORES_UPDATE = "scores_update"  # in the meta of an update: the script has evaluated only after training
+TRAIN_SECONDS = "train_seconds"  # in the meta of an update under overlap: from receiving to sending
 CONTROL = "control"  # a part of a training task that the client takes for itself: the server's control variate
 # The only part of a message between sites that is end-to-end encrypted.
 SEALED_TASK, SEALED_RESULT = "fedjob_sealed_task", "fedjob_sealed_result"

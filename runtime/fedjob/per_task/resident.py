@@ -94,7 +94,7 @@ class ResidentClient(Client):
     def _become_first_rank(self, uplink: Uplink) -> Stack:
         """Assemble the job's layers. The checks of a script's model run in the script's process instead."""
         session = self._session
-        stack = assemble_layers(self.config, uplink, self.warn, lambda: None)
+        stack = assemble_layers(self.config, uplink, self.warn, self.report_defect, lambda: None)
         self._described = _ScriptsModule(self.config, self.warn, self.report_defect)
         session.observers += assemble_exchange_observers(self.config, stack, self._described, self.report_defect)
         self._rank = _ResidentRank(self.config, stack, session.observers, session.offer, session.forms, self._described)
@@ -154,10 +154,11 @@ class _ResidentRank(FirstRank):
     @override
     def download(self, task: wire.Task, memory: Memory) -> dict[str, Any] | None:
         paths = self._find_folder(task).name_parts(task)
-        return {} if messages.store(self._top, task, self._forms, self._config, paths) else None
+        is_open = messages.store(self._top, task, self._forms, self._config, paths, self._top.find_file)
+        return {} if is_open else None
 
     @override
-    def send(self, result: Result) -> tuple[Receipt, Result]:
+    def send(self, result: Result) -> tuple[Receipt, Result | None]:
         return super().send(replace(result, has_steps_in_meta=True))
 
     @override

@@ -9,6 +9,7 @@ from ..api import JobSpec
 from ..api.config import exchanged
 from ..api.v1alpha1.traits import Correction, Model, Schedule
 from ..api.v1alpha1.workflow import least_results
+from ..api.v1alpha1.workflows.overlap import count_site_models, overlaps
 from ..tensors import int8, model_buffers
 from ..tensors.precision import own_size, wire_form
 from ..tensors.ties import download_size
@@ -65,7 +66,9 @@ def sites_bytes(spec: JobSpec, model: Tree) -> int:
     params = spec.model.exchange.params
     stateful = spec.workflow.traits.sites_keep_correction
     differs = exchanged(spec.model.exchange, spec.privacy)["params_type"] == "DIFF"
-    site = wire if differs or stateful else 0  # the received model
+    site = wire if differs or stateful or overlaps(spec.workflow) else 0  # the received model
+    if overlaps(spec.workflow):
+        site += count_site_models(spec.workflow.traits) * wire
     if stateful:
         site += _KEPT_STATES * model.layout.size
     if params == "Int8Diff":  # its residual

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from ..algorithms import algorithm_for
 from ..api import JobSpec
 from ..api.config import ServerConfig, exchanged
+from ..api.v1alpha1.workflows.overlap import overlaps
 from ..errors import JobFailed
 from ..model.task_kinds import FOR_SCRIPTS, TaskKind
 from ..telemetry.counters import ServerCounters
@@ -113,4 +114,5 @@ def limits_of(spec: JobSpec) -> Limits:
         accept=spec.accept or (),
         best_metric=spec.best.metric if spec.best else "",
         operating_point=spec.model.operating_point,
+        overlaps=overlaps(spec.workflow),
     )

@@ -89,7 +89,8 @@ class Logged:
 
     def _record(self, site: str, process: str, first: int, values: Sequence[wire.Value]) -> None:
         """Write values. They are limited, since a loop in a script could fill the disk."""
-        own, newest, kept = self._sites[site], max(self._job.round, self._rounds), []
+        own, kept = self._sites[site], []
+        newest = max(self._job.round, self._rounds) + self._job.limits.overlaps  # a site may be a round ahead
         for number, v in enumerate(values, first):
             key, counted = one_line(v.key, NAME.value), min(v.round, newest)
             if key not in own.keys and len(own.keys) >= LOGGED_KEYS.value:

@@ -12,6 +12,7 @@ from .records import AucInterval, FeatureStatistics, Metrics, Missing, Moments, 
 from .warnings import MODEL_NOT_LOADED
 
 ROUND_LEGEND = "metrics score the model that the sites received, as means of sites unless pooled"
+OVERLAP_LEGEND = "with overlap, rounds after the first score each site's estimate of the global model"
 # The calls that pool the metrics which a mean of sites distorts, with the words in the names of those metrics.
 _POOLING_CALLS = {
     "fedjob.add_scores": re.compile(

@@ -21,6 +21,7 @@ _MODELS: Final = {
     "Global": "global model before {round}",
     "Own": "each site's own model before {round}",
     "Received": "the model that each site received in {round}",
+    "Estimated": "each site's estimate of the global model before {round}",
     "Updated": "each site's model after its training in {round}",
     "Unverified": "the weights that each script held, which may not be the job's",
 }
@@ -69,6 +70,8 @@ def _find_model(record: RoundRecord, *, is_pooled: bool) -> ModelKind:
         return "Updated"
     if details.own_models:
         return "Own"
+    if details.overlaps:
+        return "Estimated"
     if details.order or any(details.staleness.values()):  # only the scores of the global model are pooled
         return "Global" if is_pooled else "Received"
     return "Received" if record.transfers and not details.leader else "Global"

@@ -42,7 +42,9 @@ RoundKind = Literal["Train", "Evaluate"]
 ScoredModel = Literal["final", "best"]
 Combination = Literal["", "Pooled", "Mean", "Site"]
 KeptWeights = Literal["", "Tensors", "PersonalModel", "ScriptState"]
-ModelKind = Literal["", "Final", "Best", "Initial", "OwnFinal", "Global", "Own", "Received", "Updated", "Unverified"]
+ModelKind = Literal[
+    "", "Final", "Best", "Initial", "OwnFinal", "Global", "Own", "Received", "Estimated", "Updated", "Unverified"
+]
 ScoreTask = Literal["Binary", "MultiClass", "MultiLabel", "Regression", "Cases"]
 JobState = Literal["Starting", "Running", "Complete", "Failed", "Interrupted"]
 SiteState = Literal[
@@ -400,6 +402,7 @@ class Details:
     sums; the history has them in `RoundRecord.sites`. changed_rows: sites whose rows differ from those of their last
     round, if the workflow can tell. own_models: each site has scored a model of its own, and there is no global one.
     estimates: of a fitted statistical model, for the report's table and forest plot.
+    overlaps: each site has started from its own estimate of the global model, and its metrics score that.
     """
 
     leader: str = ""
@@ -421,6 +424,7 @@ class Details:
     estimates: Estimates | None = None
     scores: tuple[ScoreRow, ...] = ()
     scored_sites: tuple[str, ...] = ()
+    overlaps: bool = False
 
 
 @dataclass(frozen=True)

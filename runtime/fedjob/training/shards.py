@@ -114,7 +114,8 @@ class ShardedExchange(ModelExchange):
             self.client.report_defect(Defect(SITE_STATE_LOST, cause))
             return None
         saved = set(path.parent.iterdir())
-        for stale in saved - set(sorted(each for each in saved if each <= path)[-_SAVED:]):
+        needed = _SAVED + self.client.config.overlaps  # the server may not have the last result yet
+        for stale in saved - set(sorted(each for each in saved if each <= path)[-needed:]):
             stale.unlink()
         state: dict[str, Any] = torch.load(path, map_location="cpu", weights_only=True)
         return state

@@ -19,6 +19,7 @@ _RUN_FOLDER = {
 }  # fmt: skip
 # The files in sites are checked one by one.
 _STATE = {"attempt.json", "checkpoint", "job.json", "lock", "run.json", "sites"}
+_SITE_STATE = {"formats.json", "results.json", "residual", "overlap"}
 _CHECKPOINT = {"checkpoint.json", "durable.json"}
 _SETTLED_SECONDS = 30.0  # by then, the server has closed a broken connection
 _SPARE_FILES = 12  # updates of a round, and history and status while being written
@@ -94,12 +95,13 @@ def _left_behind(job: Federation) -> Iterable[str]:
     warned = {"warnings.json"} if status.exists() and json.loads(status.read_bytes()).get("warnings") else set()
     if state := {p.name for p in job.state.iterdir()} - _STATE - warned:
         yield f"left in state/: {sorted(state)}"
-    bases = 0 if job.shape.params == "Full" else 1  # the base of a site's next difference
+    bases = int(job.shape.params != "Full" or job.shape.overlap)  # the base of a site's next difference
     for site in job.state.glob("sites/*"):
-        kept = sorted(p.name for p in site.iterdir() if p.name not in ("formats.json", "results.json", "residual"))
-        residuals = sorted(p.name for p in site.glob("residual/*"))  # a local run may get more rounds
-        if len(residuals) > 3 or not all(name.startswith("keep-") for name in residuals):
-            yield f"left in state/sites/{site.name}/residual: {residuals}"
+        kept = sorted(p.name for p in site.iterdir() if p.name not in _SITE_STATE)
+        for folder in (site / "residual", *site.glob("overlap/*/")):  # a local run may get more rounds
+            states = sorted(p.name for p in folder.glob("*"))
+            if len(states) > 3 or not all(name.startswith("keep-") for name in states):
+                yield f"left in {folder.relative_to(job.run)}: {states}"
         if len(kept) > bases or not all(name.startswith("base-") for name in kept):
             yield f"left in state/sites/{site.name}: {kept}"
     checkpoint = {p.name for p in (job.state / "checkpoint").iterdir()} - _CHECKPOINT

@@ -64,7 +64,7 @@ class Federation:
             for n, line in self.lines.items()
         ]
         spec = {
-            "workflow": {"rounds": self.shape.rounds, "options": {"evaluate": False}},
+            "workflow": {"rounds": self.shape.rounds, "options": {"evaluate": False, "overlap": self.shape.overlap}},
             "model": {"exchange": {"params": self.shape.params, "losslessDeltas": "Always"}},
             "failurePolicy": {"serverRestarts": _NEVER, "siteRestarts": _NEVER},
             "trainer": {

@@ -194,6 +194,7 @@ class Shape:
     rounds: int
     params: Literal["Full", "Diff", "Int8Diff"] = "Full"
     latency: float = 0.0
+    overlap: bool = False
 
     @property
     def model_bytes(self) -> int:
@@ -220,6 +221,8 @@ SHAPES = (
     Shape("difference", 2_000_000, 12, "Diff"),  # 12 MB
     Shape("quantized", 2_000_000, 12, "Int8Diff"),
     Shape("deltas", 3_000_000, 12, latency=0.015),  # 18 MB
+    Shape("overlap", 3_000_000, 12, latency=0.015, overlap=True),
+    Shape("overlap-quantized", 2_000_000, 12, "Int8Diff", overlap=True),
 )
 INTRUSIONS = (
     "not TLS",

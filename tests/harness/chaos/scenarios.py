@@ -100,7 +100,8 @@ async def silence(folder: Path) -> str:
         await _end(job)
         history = job.history
     without = [sorted(set(SITES) - set(r.contributors)) for r in history]
-    if without != [[], [], ["c"], []] or [r.model_digest for r in history] != expected:
+    missing = [[], [], ["c"], [], []]  # in four rounds and the final evaluation
+    if without != missing or [r.model_digest for r in history] != expected:
         raise Violation(f"sites missing by round: {without}{job.story()}")
     return f"one result missing: {history[2].missing[0].reason}"
 

@@ -15,7 +15,7 @@ from fedjob.transport.wire.wire_pb2 import Part
 
 def test_state_that_a_script_keeps_needs_room_to_grow(tmp_path):
     traits = SimpleNamespace(sites_keep_correction=False)
-    config = SimpleNamespace(work=tmp_path, traits=traits, int8_diff=False, masking=None, noise=None)
+    config = SimpleNamespace(work=tmp_path, traits=traits, int8_diff=False, masking=None, noise=None, overlaps=False)
     assert delta_base.has_room(config, 1 << 20)
     (tmp_path / "script").mkdir()
     with (tmp_path / "script" / "keep-000000-000-digest").open("wb") as sparse:
@@ -26,6 +26,7 @@ def test_state_that_a_script_keeps_needs_room_to_grow(tmp_path):
 def test_sites_of_a_local_run_leave_room_for_each_other(tmp_path):
     traits = SimpleNamespace(sites_keep_correction=False)
     settings = {"work": tmp_path / "a", "traits": traits, "int8_diff": False, "masking": None, "noise": None}
+    settings["overlaps"] = False
     size = shutil.disk_usage(tmp_path).free // 100
     assert delta_base.may_crowd_others(SimpleNamespace(is_local=True, sites=range(50), **settings), size)
     assert not delta_base.may_crowd_others(SimpleNamespace(is_local=True, sites=range(2), **settings), size)

@@ -84,6 +84,7 @@ def test_the_name_of_a_metric_stays_text_in_its_chart(tmp_path):
     assert ("<script" in picture, "\u202e" in picture, "&lt;script&gt;\\u202e" in picture) == (False, False, True)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.integration
 @pytest.mark.parametrize(("rounds", "external_sites"), [(0, 20), (200, 2), (200, 20)])
 def test_the_final_scores_of_a_large_study_survive(tmp_path, rounds, external_sites):

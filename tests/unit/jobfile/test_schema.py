@@ -117,5 +117,5 @@ def test_the_full_document_sets_every_field() -> None:
     other_points = {
         path for path in known if path[2:3] == ("operatingPoint",) and path[3:] not in ((), ("sensitivity",))
     }
-    alternatives = {("spec", "model", "initial", "fromJob"), *other_points}
+    alternatives = {("spec", "model", "initial", "fromJob"), ("spec", "workflow", "options", "overlap"), *other_points}
     assert known - paths(FULL_DOCUMENT) - paths(private) == alternatives

@@ -76,8 +76,10 @@ def test_memory_is_refused_if_certain_to_lack_and_warned_of_if_likely():
     assert (fits.refusal, fits.warning) == ("", "")
     trained = MemoryNeed(100, 2, 30 * MIB, 20 * MIB, 4000 * MIB)
     assert not trained.refusal
-    assert trained.warning.endswith("--sites 45 would fit")
-    assert "use --sites 62 or fewer" in MemoryNeed(100, 2, 30 * MIB, 0, 1800 * MIB).refusal
+    assert "--sites 45 would fit; with --debug" in trained.warning
+    refusal = MemoryNeed(100, 2, 30 * MIB, 0, 1800 * MIB).refusal
+    assert "use --sites 62 or fewer" in refusal
+    assert "with --debug" in refusal
 
 
 @pytest.mark.parametrize(

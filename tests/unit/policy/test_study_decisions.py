@@ -213,6 +213,7 @@ class Story:
         return "study"
 
 
+@pytest.mark.integration
 def test_no_job_runs_without_a_decision_that_is_in_force():
     found = []
     for seed in range(60):

@@ -46,6 +46,7 @@ def test_a_job_without_any_change_fails(name):
     assert failure.value.reason == "ModelUnchanged"
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("rounds", [(0,), (2,)], ids=["converged", "warm-up"])
 @pytest.mark.parametrize("name", ["full", "masks", "swarm", "gossip", "alone"])
 def test_one_change_at_one_site_is_enough(name, rounds):

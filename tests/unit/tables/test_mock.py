@@ -57,6 +57,7 @@ def draw(*fields, rows=50, seed=0, missing_rate=0.0):
     return pd.read_csv(io.StringIO(draw_table(build_schema({"fields": list(fields)}), rows, seed, missing_rate)))
 
 
+@pytest.mark.integration
 @pytest.mark.sample(3)
 @pytest.mark.parametrize("name", SCHEMAS)
 def test_both_validators_accept_the_rows(name, tmp_path, monkeypatch):

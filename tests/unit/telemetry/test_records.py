@@ -110,6 +110,7 @@ def test_a_round_is_written_with_the_documented_names() -> None:
             "changedRows": [],
             "ownModels": False,
             "estimates": None,
+            "overlaps": False,
         },
         "transfers": [],
         "jobSites": 0,

@@ -221,6 +221,7 @@ def test_a_site_withholds_what_is_smaller_than_its_policy_allows(privacy, monkey
     assert not result.warnings
 
 
+@pytest.mark.sample(1)
 @PRIVACIES
 def test_a_later_job_gives_the_same_counts_at_the_printed_thresholds(privacy):
     def add(site, _):

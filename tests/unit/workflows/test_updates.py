@@ -41,6 +41,7 @@ def scripts(clients: dict[str, Site], **constants: Any) -> dict[str, testing.Cli
     return {name: script(site) for name, site in clients.items()}
 
 
+@pytest.mark.sample(6)
 @pytest.mark.parametrize("name", ALL)
 def test_law_a_killed_server_and_any_order_of_arrival_give_the_same_bytes(name: str, crash_points) -> None:
     job, start = small(name, 2), {"w": START["w"].astype(np.float32)}
@@ -67,6 +68,7 @@ def test_differences_give_the_model_that_weights_give(name: str) -> None:
     assert error(diff, full.params["w"]) < 1e-12
 
 
+@pytest.mark.sample(8)
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize("params", ["Full", "Diff"])
 @pytest.mark.parametrize("name", ALL)

@@ -61,6 +61,7 @@ from fedjob.api.v1alpha1.tracking import MOST_TRACKED, ParameterPath, Tracker, b
 from fedjob.api.v1alpha1.workflow import GOAL_DESCRIPTION, broken_evaluation_rules, broken_round_rules
 from fedjob.api.v1alpha1.workflow_lists import AVERAGING, REPLACING, UNSCORED
 from fedjob.api.v1alpha1.workflows import AnyWorkflow
+from fedjob.api.v1alpha1.workflows.overlap import broken_overlap_rules
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 
 API_VERSION: Final = "fedjob.dev/v1alpha1"
@@ -967,6 +968,8 @@ class JobSpec(Part):
         yield from self._broken_workflow_rules()
         yield from self._broken_privacy_rules()
         yield from self._broken_activation_rules()
+        best_metric = self.model.best.metric if self.model.best else None
+        yield from broken_overlap_rules(self.workflow, best_metric, has_noise=self.privacy.differential is not None)
 
     def broken_evaluation_rules(self, *, has_initial: bool) -> Iterator[Broken]:
         """Yield the reasons why a job of 0 rounds cannot just evaluate its initial model."""

@@ -87,8 +87,8 @@ class MetricBasis(Part):
     model: Word | None = Field(
         default=None,
         description="Final, Best, Initial, or Global before the round. OwnFinal, Own: likewise, but each site has its "
-        "own model. Received, Updated: each site's model before or after its training. Unverified: scripts may not "
-        "have loaded the job's model.",
+        "own model. Received, Updated: each site's model before or after its training. Estimated: each site's "
+        "estimate of the global model, with overlap. Unverified: scripts may not have loaded the job's model.",
     )
     kept: Word | None = Field(
         default=None,

@@ -9,6 +9,7 @@ import threading
 from pathlib import Path
 
 from ...api.config import SiteConfig, state_limit_bytes
+from ...api.v1alpha1.workflows.overlap import count_site_models
 from ...base.text.formatting import bytes_text
 from ...errors import CodecError
 from ...transport.objects.disk_space import DELTA_BASE
@@ -81,7 +82,7 @@ def has_room(config: SiteConfig, size: int) -> bool:
         config.work.mkdir(parents=True, exist_ok=True)
         reusable = sum(path.stat().st_size for path in config.work.glob(_REPLACED))
         # State that a script keeps grows by up to its own size in a round, and no setting of the job shows it.
-        needed = (1 + _count_other_models(config)) * size + _count_kept_bytes(config.work)
+        needed = (1 + count_other_models(config)) * size + _count_kept_bytes(config.work)
         return shutil.disk_usage(config.work).free + reusable >= needed
     except OSError:
         return False
@@ -91,7 +92,7 @@ def may_crowd_others(config: SiteConfig, size: int) -> bool:
     """Return whether bases may take space that the server or another site needs, as all share a disk in a local run."""
     if not config.is_local:
         return False
-    site_models = 3 + _count_other_models(config)  # with the base, the next one, and its update at the server
+    site_models = 3 + count_other_models(config)  # with the base, the next one, and its update at the server
     try:
         config.work.mkdir(parents=True, exist_ok=True)
         needed = len(config.sites) * (site_models * size + _count_kept_bytes(config.work)) + _SERVER_MODELS * size
@@ -114,17 +115,18 @@ def explain_lack_of_room(config: SiteConfig, size: int) -> str:
 
 def _find_least_limit(config: SiteConfig, size: int) -> int:
     # A pod above its limit is evicted without any error of a write, and the script's own files count too.
-    return 2 * (2 + _count_other_models(config)) * size
+    return 2 * (2 + count_other_models(config)) * size
 
 
 def _count_kept_bytes(folder: Path) -> int:
     return sum(path.stat().st_size for path in folder.rglob("keep-*"))
 
 
-def _count_other_models(config: SiteConfig) -> int:
+def count_other_models(config: SiteConfig) -> int:
     """Return the most room that the site's other files take, in models."""
     count = 1  # the received model of a job that exchanges differences, or a spare
     count += _STATE_MODELS if config.traits.sites_keep_correction else 0
+    count += count_site_models(config.traits) if config.overlaps else 0
     count += _RESIDUAL_MODELS if config.int8_diff else 0
     count += 1 if config.masking else 0  # the update before it is masked
     count += 2 if config.noise else 0  # the last noised update and the next

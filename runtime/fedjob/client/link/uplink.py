@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ...algorithms import find_oldest_server
-from ...api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc
+from ...api.config import SiteConfig, job_namespace, proxy_url, site_outputs, tune_malloc, turns_folder
 from ...base import open_files
 from ...errors import FedJobError, IdentityError
 from ...telemetry import logs
@@ -40,7 +40,8 @@ class Uplink:
     connection: to the server. key: for messages to other sites; None if the job has no such messages.
     open_peer_link: returns the direct connections to other sites; None if the site has no port for them.
     credentials: returns the site's current certificate. end: returns the server's last message, once it has arrived.
-    deltas: None if all transfers are plain.
+    deltas: None if all transfers are plain. works_beside_script: transfers may run on a thread while the script trains;
+    not where simulated sites take turns.
     """
 
     connection: Connection
@@ -49,6 +50,7 @@ class Uplink:
     credentials: Callable[[], Credentials | None]
     end: Callable[[], wire.End | None]
     deltas: SiteDeltas | None = None
+    works_beside_script: bool = False
 
 
 def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
@@ -94,6 +96,7 @@ def connect(config: SiteConfig, resources: ExitStack) -> Uplink:
         credentials=connection.credentials,
         end=lambda: connection.end,
         deltas=deltas,
+        works_beside_script=turns_folder() is None,
     )
 
 

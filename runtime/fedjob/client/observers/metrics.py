@@ -10,7 +10,7 @@ from typing import override
 from ...api.config import SiteConfig
 from ...base.text.formatting import round_text
 from ...model import values
-from ...model.receipt import Receipt
+from ...model.receipt import PENDING, Receipt
 from ...telemetry.counters import ClientCounters
 from ...tensors.safetensors import Encoder
 from ...transport.wire import wire_pb2 as wire
@@ -63,7 +63,8 @@ class Metrics(Observer):
         """End the phase `upload`, and count the server's decision."""
         if result is not None:
             self._end_phase("upload")
-        self._counters.judged(receipt.accepted, receipt.reason)
+        if receipt.reason != PENDING:
+            self._counters.judged(receipt.accepted, receipt.reason)
 
     def _end_phase(self, phase: str) -> None:
         now = time.monotonic()

@@ -20,7 +20,7 @@ from ...api.limits import SITE_TABLES
 from ...base.failure import Failure
 from ...base.files import atomic_write, remove_temporary
 from ...errors import FedJobError
-from ...model.receipt import Receipt
+from ...model.receipt import PENDING, Receipt
 from ...model.task_kinds import TRAIN
 from ...telemetry import site_record
 from ...telemetry.records import Table, from_json
@@ -109,7 +109,7 @@ class Outputs(Observer):
     def on_answer(self, task: wire.Task, receipt: Receipt, result: Result | None) -> None:
         """Count a result of the script."""
         key = task.key
-        accepted = result is not None and receipt.accepted
+        accepted = result is not None and receipt.accepted and receipt.reason != PENDING
         self._past_last_round |= key.round + 1 >= self._config.workflow["rounds"]
         with self._lock:
             if accepted and key.kind == TRAIN.name and key.round >= self._record.next_round:

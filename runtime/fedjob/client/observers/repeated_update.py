@@ -54,6 +54,7 @@ class RepeatedUpdateCheck(Observer):
         self._report = report
         self._is_in_turn = config.traits.schedule is Schedule.IN_TURN
         self._has_other_sites = len(config.sites) > 1
+        self._overlaps = config.overlaps
         self._first = self._read_record()
         self._fits: ColdFits | None = None
         self._received: dict[str, Sample] = {}
@@ -76,22 +77,31 @@ class RepeatedUpdateCheck(Observer):
         if fits is None or not received or not isinstance(model, FLModel) or model.params_type == ParamsType.DIFF:
             return
         sent = {name: sample for name, sample in sample_tree(model.params).items() if name in received}
-        changed = [name for name in sent if not holds(sent[name], received[name])]
         if self._first is None or self._first.received == _digest(received):
+            changed = _list_changed(received, sent)
             is_near_initial = self._has_initial_model and any(is_near(sent[name], received[name]) for name in changed)
             self._write_record(_FirstUpdate(_digest(received), _digest(sent), is_near_initial))
             return
 
-        is_repeated = bool(changed) and _digest(sent) == self._first.sent
-        trained = [sent[name] for name in changed]
+        self._compare(self._first, received, sent, fits)
+
+    def _compare(
+        self, first: _FirstUpdate, received: Mapping[str, Sample], sent: Mapping[str, Sample], fits: ColdFits
+    ) -> None:
+        """Report the defect, record that the site does not have it, or wait for the evidence of the next round."""
+        is_own_estimate = self._overlaps and _digest(received) == first.sent
+        trained = [sent[name] for name in (sent if is_own_estimate else _list_changed(received, sent))]
+        is_repeated = bool(trained) and _digest(sent) == first.sent
         own_fits = [fit for fit in fits.found if _share_tensor(fit.after, trained)]
         discarding = (fit for fit in own_fits if is_repeated or _share_tensor(fit.before, received.values()))
         if fit := next(filter(self._needs_start, discarding), None):
             self._report(Defect(MODEL_NOT_LOADED, _COLD_FIT.format(fit.estimator)))
-        elif is_repeated and self._first.is_near_initial and not own_fits:
+        elif is_own_estimate:
+            return  # a fit that has converged also returns its own update unchanged
+        elif is_repeated and first.is_near_initial and not own_fits:
             self._report(Defect(MODEL_NOT_LOADED, _SAME_UPDATE))
         else:
-            self._write_record(replace(self._first, is_compared=True))
+            self._write_record(replace(first, is_compared=True))
 
     def _needs_start(self, fit: ColdFit) -> bool:
         """Return whether a fit's start matters. A network has many optima, and their mean is none."""
@@ -114,6 +124,10 @@ class RepeatedUpdateCheck(Observer):
 
 def _digest(samples: Mapping[str, Sample]) -> str:
     return blake3(" ".join(samples[name].digest for name in sorted(samples)).encode()).hexdigest(length=16)
+
+
+def _list_changed(received: Mapping[str, Sample], sent: Mapping[str, Sample]) -> list[str]:
+    return [name for name in sent if not holds(sent[name], received[name])]
 
 
 def _share_tensor(coefficients: Collection[Sample], tensors: Collection[Sample]) -> bool:

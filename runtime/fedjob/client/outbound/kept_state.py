@@ -14,6 +14,7 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -40,13 +41,16 @@ def save(folder: Path, key: wire.Key, state: Any) -> None:
     save_tree(folder, key, in_memory(state))
 
 
-def save_tree(folder: Path, key: wire.Key, state: Tree) -> None:
-    """Save a state that goes with the result of a task of the server, block by block. Raises as `save` does."""
+def save_tree(folder: Path, key: wire.Key, state: Tree, recycled: Path | None = None) -> TensorFile:
+    """Save a state that goes with the result of a task of the server, block by block. Raises as `save` does.
+
+    recycled: see `files.recycle`.
+    """
     with explain_errors():
         folder.mkdir(parents=True, exist_ok=True)
         drop(folder, key)
-        saved = write(folder / "keep.safetensors", state)
-        saved.path.rename(folder / f"{_stem(key)}{saved.digest}")
+        saved = write(folder / "keep.safetensors", state, recycled)
+        return replace(saved, path=saved.path.rename(folder / f"{_stem(key)}{saved.digest}"))
 
 
 def link(folder: Path, key: wire.Key, state: TensorFile) -> None:
@@ -69,9 +73,9 @@ def drop(folder: Path, key: wire.Key) -> None:
         path.unlink()
 
 
-def load(folder: Path, counted: int) -> Any | None:
+def load(folder: Path, counted: int, *, is_ahead: bool = False) -> Any | None:
     """Return the values in the `last_file`, None without one."""
-    file = last_file(folder, counted)
+    file = last_file(folder, counted, is_ahead=is_ahead)
     return values(file.path) if file else None
 
 
@@ -117,23 +121,28 @@ def values(path: Path) -> Any:
         return view(memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)))
 
 
-def last_file(folder: Path, counted: int) -> TensorFile | None:
+def last_file(folder: Path, counted: int, *, is_ahead: bool = False) -> TensorFile | None:
     """Return the state of the last result that counted, None without one; delete what is no longer needed.
 
-    counted: number of rounds up to that of the last result that counted.
+    counted: number of rounds up to that of the last result that counted. is_ahead: the server may not have that result
+    yet, so one more state stays.
     """
-    saved = sorted(list_matches(folder, "keep-*"))
-    usable = [path for path in saved if _round_of(path) < counted][-_SAVED:]
-    for path in saved:
-        if path not in usable:
-            path.unlink()
-    for path in reversed(usable):
+    for path in list_stale(folder, counted, is_ahead=is_ahead):
+        path.unlink()
+    for path in sorted(list_matches(folder, "keep-*"), reverse=True):
         try:
             return open_tensor_file(path, path.name.rpartition("-")[2])
         except StateError as e:
             log.warning("lost the state of a round: %s", e)
             path.unlink(missing_ok=True)
     return None
+
+
+def list_stale(folder: Path, counted: int, *, is_ahead: bool = False) -> list[Path]:
+    """Return the states that no task can need. See `last_file`."""
+    saved = sorted(list_matches(folder, "keep-*"))
+    usable = [path for path in saved if _round_of(path) < counted][-(_SAVED + is_ahead) :]
+    return [path for path in saved if path not in usable]
 
 
 def _round_of(path: Path) -> int:

@@ -38,6 +38,7 @@ UNSAVED_CALLBACK = (
 LOST_KEEP = "the site has lost the state that its script kept (keep, or a trainer's optimizer and personal layers)"
 LOST_WORKFLOW_STATE = "the site has lost its state of the workflow (the correction of SCAFFOLD or FedDyn)"
 LOST_RESIDUAL = "the site has lost the state of Int8Diff (the residual of its last update)"
+LOST_ESTIMATE = "the site has lost the state of overlap (its estimate of the global model)"
 NOT_ALLOWED = "NotAllowed"
 SCRIPT_WARNING = "ScriptWarning"
 WARNINGS = REJECTION_CAUSES | frozenset({
@@ -55,7 +56,7 @@ _FIXED_WARNINGS = {
     OPTIMIZER_RESET: RESET,
     STATE_NOT_RESTORED: UNSAVED_CALLBACK,
 }
-_FIXED_DEFECTS = (LOST_KEEP, LOST_WORKFLOW_STATE, LOST_RESIDUAL)
+_FIXED_DEFECTS = (LOST_KEEP, LOST_WORKFLOW_STATE, LOST_RESIDUAL, LOST_ESTIMATE)
 WARNINGS_UNDER_NOISE = dict.fromkeys(REJECTION_CAUSES, UNDER_NOISE) | {
     TRAINED_AGAIN: "the site has trained a round twice, or with other noise; its epsilon may not last for all rounds",
     **_FIXED_WARNINGS,

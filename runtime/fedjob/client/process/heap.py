@@ -26,11 +26,11 @@ def make_room(sizes: Sequence[int]) -> None:
     """If blocks of these sizes are about to need new memory, return the free memory that they cannot use.
 
     An aligned block needs more than its size, so a tensor of torch does not fit the gap that its predecessor has left.
-    Without this, such gaps add up to half a model.
+    Without this, such gaps add up to half a model. Blocks below the size of a page are not counted.
     """
     if not _IS_GLIBC or sum(sizes) < _LEAST_BYTES:
         return
-    blocks = [(address, size) for size in sizes if (address := _libc.malloc(size))]
+    blocks = [(address, size) for size in sizes if size >= mmap.PAGESIZE and (address := _libc.malloc(size))]
     try:
         if sum(_count_absent_bytes(address, size) for address, size in blocks) >= _LEAST_BYTES:
             release_free()

@@ -151,7 +151,7 @@ class FirstRank(Rank):
 
     @override
     def download(self, task: wire.Task, memory: Memory) -> dict[str, Any] | None:
-        return messages.download(self._top, task, self._forms, self._config, memory)
+        return messages.download(self._top, task, self._forms, self._config, memory, self._top.find_file)
 
     @override
     def begin_task(self, task: wire.Task, model: FLModel) -> None:
@@ -169,8 +169,11 @@ class FirstRank(Rank):
     # ------------------------------------------------------------------------------------------------------- results
 
     @override
-    def send(self, result: Result) -> tuple[Receipt, Result]:
-        result = self._complete(result)
+    def send(self, result: Result) -> tuple[Receipt, Result | None]:
+        task = self._top.confirm_task(result.task)
+        if isinstance(task, wire.Verdict):
+            return _receipt_of(task), None
+        result = self._complete(replace(result, task=task))
         result = self._round_if_wider(result)
         if isinstance(result.model, FLModel):  # encoding rejects anything else
             for observer in self._observers:
@@ -235,6 +238,7 @@ class FirstRank(Rank):
 
     def _encode_result(self, result: Result) -> Announcement:
         for layer in reversed(self._layers):
+            result = layer.prepare_result(result)
             if (encoded := layer.encode_result(result)) is not None:
                 return encoded
         announce, parts = messages.announce(result.task, *messages.encode(result))
@@ -251,7 +255,10 @@ class FirstRank(Rank):
 
     @override
     def skip(self, task: wire.Task, reason: str, *, is_chosen: bool) -> Receipt:
-        return _receipt_of(self._top.submit(messages.declined(task, reason, is_skip=is_chosen), ()))
+        confirmed = self._top.confirm_task(task)
+        if isinstance(confirmed, wire.Verdict):
+            return _receipt_of(confirmed)
+        return _receipt_of(self._top.submit(messages.declined(confirmed, reason, is_skip=is_chosen), ()))
 
     @override
     def finish_task(self, task: wire.Task) -> None:

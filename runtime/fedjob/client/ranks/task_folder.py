@@ -34,6 +34,7 @@ from ...transport.wire import wire_pb2 as wire
 from ...transport.wire.decode import read_message
 from ...transport.wire.options import MAX_MESSAGE_BYTES
 from ..connection import Take
+from ..messages import take_file
 
 _TASK, _ANSWER, _FAREWELL = "task", TASK_ANSWER_FILE, "farewell"
 _EVENTS = "events"  # a line for each logged value and warning; the script creates it when it joins
@@ -115,11 +116,7 @@ class TaskFolder:
     def read_part(self, task: wire.Task, name: str, take: Take) -> None:
         """Pass the bytes of a part of the task to `take`."""
         paths = {part.name: path for part, path in zip(task.parts, self.name_parts(task), strict=True)}
-        offset = 0
-        with paths[name].open("rb") as file:
-            while data := file.read(CHUNK_BYTES):
-                take(offset, data)
-                offset += len(data)
+        take_file(paths[name], take)
 
     def add_event(self, event: wire.Upward) -> None:
         """Leave a logged value or a warning for the resident client."""

@@ -25,9 +25,16 @@ _FIRST_ELEMENTS = 1 << 16  # whose signs and precision stand for all
 
 def tensors(module: Any) -> dict[str, Any]:
     """Return the parameters and buffers in a module's state dict, themselves and not their data, by name."""
+    return _select_saved(module, _list_registered(module))
+
+
+def _list_registered(module: Any) -> dict[str, Any]:
     own = dict(module.named_parameters(remove_duplicate=False)) | dict(module.named_buffers(remove_duplicate=False))
-    own = {plain(name): each for name, each in own.items()}
-    return {name: own[name] for name in map(plain, module.state_dict()) if name in own}
+    return {plain(name): each for name, each in own.items()}
+
+
+def _select_saved(module: Any, registered: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: registered[name] for name in map(plain, module.state_dict()) if name in registered}
 
 
 def first_names(own: Mapping[str, Any]) -> dict[str, str]:
@@ -219,7 +226,12 @@ class FrozenTensors:
 
     def list_rest(self, travelling: Collection[str]) -> dict[str, Any]:
         """Return the module's tensors that do not travel, each under its first name."""
-        own = tensors(module) if (module := self._module()) is not None else {}
+        module = self._module()
+        registered = _list_registered(module) if module is not None else {}
+        names = set(self.own_names(travelling).values())
+        if registered.keys() <= names:
+            return {}
+        own = _select_saved(module, registered)
         first = first_names(own)
-        taken = {first.get(name) for name in self.own_names(travelling).values()}
+        taken = {first.get(name) for name in names}
         return {name: each for name, each in own.items() if first[name] == name and name not in taken}

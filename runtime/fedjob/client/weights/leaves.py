@@ -3,25 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, MutableSequence
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from ...tensors import foreign, named_tuples, torch_module
 from ...tensors.conversion import widened
-from ...tensors.dtypes import FLOATS, NAMES, numpy_dtype
+from ...tensors.dtypes import CODES, FLOATS, numpy_code, numpy_dtype
 from ...tensors.extents import extent_of, is_plain_tensor
 from ...tensors.tree import blocks, in_memory
 from ...transport.objects.chunks import digest
 from . import frozen
 
 _LEAST_TOLERANCE = 1e-5  # relative; allows for a conversion there and back, such as log and exp
+_CONTAINERS = (Mapping, list, tuple)
 _IMMUTABLE = "use a dict or a list, or take the params of fedjob.receive() without into="
 
 
-@dataclass(frozen=True)
-class Slot:
+class Slot(NamedTuple):
     """A value in a tree, with the container that has it under `key`."""
 
     container: Any
@@ -33,12 +32,19 @@ def slots(tree: Any, prefix: str = "") -> Iterator[tuple[str, Slot]]:
     """Yield every node below the root of a tree, with its name in a tensor file."""
     for label, key, child in _children(tree):
         yield prefix + label, Slot(tree, key, child)
-        yield from slots(child, f"{prefix}{label}/")
+        if _is_container(child):
+            yield from slots(child, f"{prefix}{label}/")
 
 
-def leaves(tree: Any) -> dict[str, Any]:
+def leaves(tree: Any, prefix: str = "") -> dict[str, Any]:
     """Return the values of a tree that are no containers, by their names in a tensor file."""
-    return {name: slot.value for name, slot in slots(tree) if not _is_container(slot.value)}
+    found: dict[str, Any] = {}
+    for label, _, child in _children(tree):
+        if _is_container(child):
+            found |= leaves(child, f"{prefix}{label}/")
+        else:
+            found[prefix + label] = child
+    return found
 
 
 def map_leaves(tree: Any, change: Callable[[str, Any], Any], name: str = "") -> Any:
@@ -53,7 +59,7 @@ def map_leaves(tree: Any, change: Callable[[str, Any], Any], name: str = "") -> 
 
 
 def _is_container(value: Any) -> bool:
-    return isinstance(value, Mapping | list | tuple)
+    return isinstance(value, _CONTAINERS)
 
 
 def _children(node: Any) -> Iterator[tuple[str, Any, Any]]:
@@ -131,8 +137,10 @@ def to_torch(value: Any) -> Any:
 
 def dtype_code(value: Any) -> str:
     """Return the safetensors code of a value's dtype; "" if it has none."""
-    name = str(getattr(value, "dtype", "")).removeprefix("torch.")
-    return next((code for code, known in NAMES.items() if known == name), "")
+    dtype = getattr(value, "dtype", "")
+    if isinstance(dtype, np.dtype):
+        return numpy_code(dtype) if dtype.isnative else ""
+    return CODES.get(str(dtype).removeprefix("torch."), "")
 
 
 def checksum(value: Any) -> object:

@@ -214,6 +214,8 @@ class ModuleWatch:
     def _check_offered(self, result: FLModel, optimizers: OptimizerWatch) -> None:
         """Report the tensors that the script has offered and trained, and that the initial model lacks."""
         offered = self._offered
+        if not offered.follows_any:
+            return
         if self.module is not None and offered.names <= tensors(self.module).keys():
             return  # see `_check_module`
 
@@ -241,7 +243,7 @@ class ModuleWatch:
         assert self.frozen is not None
         rest = self.frozen.list_rest(self._travelling)
         if self._config.noise is None:
-            names = self.frozen.changed(self._travelling)
+            names = self.frozen.changed(self._travelling) if rest else []
         else:  # whether values change depends on the data
             names = [name for name, each in rest.items() if optimizers.trains(each)]
         # Integers, such as the batch counter of a BatchNorm, do not take part in a prediction.

@@ -50,6 +50,11 @@ class OfferedTensors:
         # A torch module also releases its tensors when it moves to a device.
         self._replaceable = {name for name, tensor in followed.items() if not leaves.is_tensor(tensor)}
 
+    @property
+    def follows_any(self) -> bool:
+        """Whether `follow` has recorded a tensor."""
+        return bool(self._before)
+
     def list_tensors(self) -> dict[str, Any]:
         """Return the followed tensors that the script still has."""
         tensors = {name: self._references[name]() for name in self._before}

@@ -48,8 +48,11 @@ class OptimizerWatch:
         """Return whether optimizers have stepped, but only with a learning rate of 0 or on other tensors than these."""
         if not self._trained:
             return False
-        trained = _addresses(reference() for references in self._trained for reference in references)
-        return not self._had_rate or trained.isdisjoint(_addresses(leaves.leaves(params).values()))
+        if not self._had_rate:
+            return True
+        sent = _addresses(leaves.leaves(params).values())
+        trained = (reference() for references in self._trained for reference in references)
+        return all(sent.isdisjoint(_addresses([each])) for each in trained)
 
     def trains(self, tensor: Any) -> bool:
         """Return whether an optimizer has stepped on a tensor; without any step, whether it requires a gradient."""

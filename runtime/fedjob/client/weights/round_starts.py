@@ -17,6 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -35,6 +36,7 @@ _SEARCHED_ELEMENTS = 16
 _LEAST_CORRELATED = 64  # elements; the correlation of fewer is too noisy
 _UNRELATED = 0.4  # correlation; three standard deviations of that between 64 independent values
 _NEAR = 0.7  # correlation
+_BELOW_HALVES = np.uint32((1 << 13) - 1)  # the bits of a float32 that neither float16 nor bfloat16 has
 
 
 @dataclass(frozen=True, eq=False)
@@ -44,7 +46,7 @@ class Sample:
     size: int
     values: NDArray[np.float32]
 
-    @property
+    @cached_property
     def digest(self) -> str:
         """A text that only equal samples share."""
         return f"{self.size}:{blake3(self.values.tobytes()).hexdigest(length=8)}"
@@ -52,7 +54,11 @@ class Sample:
     @property
     def is_varied(self) -> bool:
         """Whether most magnitudes are distinct, unlike those of a pruned, saturated or coarsely quantized tensor."""
-        return len(np.unique(np.abs(self.values))) > max(len(self.values) // 2, 2)
+        # Not `np.unique`, whose first call imports numpy.ma in each forked site.
+        magnitudes = np.abs(self.values)
+        is_nan = np.isnan(magnitudes)
+        distinct = len(set(magnitudes[~is_nan].tolist())) + bool(is_nan.any())
+        return distinct > max(len(self.values) // 2, 2)
 
 
 class Digests(NamedTuple):
@@ -85,15 +91,23 @@ def take_sample(value: Any) -> Sample | None:
         except AttributeError, RuntimeError, TypeError, ValueError:
             return None  # it has no value yet, or JAX has reused its memory
     if isinstance(value, np.ndarray) and value.size and leaves.dtype_code(value) in FLOATS:
-        values = value.flat[_choose_elements(value.size)]
-        with np.errstate(over="ignore"):
-            return Sample(value.size, values.astype(np.float32))
+        return _sample_array(value)
     if not _is_readable(value):
         return None
+    if value.dtype == torch_module.loaded().float32 and value.is_cpu and value.is_contiguous():
+        # NumPy takes a fraction of torch's time for each operation.
+        return _sample_array(np.frombuffer(torch_module.view_bytes(value.detach().resolve_neg()), np.float32))
     values = value.detach().reshape(-1)[_choose_elements(value.numel())]
     # An array fixes the size of its tensor's storage and keeps the tensor alive, where `has_copy` would find it.
     on_host = values.to("cpu", torch_module.loaded().float32, copy=True)
     return Sample(value.numel(), on_host.numpy().copy())
+
+
+def _sample_array(array: NDArray[Any]) -> Sample:
+    values = array.flat[_choose_elements(array.size)]
+    if values.dtype != np.float32:
+        values = rounded(values, "F32")
+    return Sample(array.size, values)
 
 
 def sample_tree(tree: Any) -> dict[str, Sample]:
@@ -119,6 +133,8 @@ def holds(own: Sample, received: Sample) -> bool:
     """Return whether a tensor has the values of a received one, perhaps rounded to 16 bits."""
     if own.size != received.size:
         return False
+    if (own.values.view(np.uint32) & _BELOW_HALVES).any():  # no number that was rounded to 16 bits has these bits
+        return bool((own.values == received.values).all())
     with np.errstate(over="ignore"):
         forms = (widened(rounded(received.values, dtype)) for dtype in ("F32", "BF16", "F16"))
         return any(np.array_equal(own.values, form) for form in forms)

@@ -25,7 +25,7 @@ from ...base.text.last_error import TERMINATION_VARIABLE
 from ...errors import ConfigError
 from .. import gpus, machine, python_command, subreaper
 from ..child import TURNS, Process, Started
-from ..memory_need import MemoryNeed, NoMemory
+from ..memory_need import IN_PROCESS_ADVICE, MemoryNeed, NoMemory
 from .fork_server import Request
 from .forks import Fork, Forks
 from .repeats import Repeats
@@ -122,7 +122,8 @@ class SitePool:
         """Raise ConfigError if the sites have grown until the machine is about to run out of memory."""
         if len(self._sites) >= _LEAST_FORKED and (left := machine.available_bytes()) < self._reserve_bytes:
             why = f"stopped, as only {bytes_text(left)} of memory is left"
-            raise ConfigError(f"--sites {len(self._sites)}: {why}; use fewer sites, or free memory and add --resume")
+            fix = f"use fewer sites, or free memory and add --resume; {IN_PROCESS_ADVICE}"
+            raise ConfigError(f"--sites {len(self._sites)}: {why}; {fix}")
 
     def ask_to_start(self, site: Process) -> None:
         """Queue the start of a site. `turn_to_start` is called when it has its turn."""

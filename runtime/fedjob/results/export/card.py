@@ -13,6 +13,7 @@ import yaml
 
 from ...api import JobSpec
 from ...api.v1alpha1.defects import KINDS
+from ...api.v1alpha1.workflows.overlap import overlaps
 from ...base.text.formatting import plural
 from ...base.text.sanitize import one_line
 from ...jobfile.delta import find_large_deltas
@@ -132,7 +133,7 @@ def _describe_lineage(run: Run) -> Iterator[str]:
     job = lineage.job
     facts = {
         "Model": f"the {'best' if run.is_best else 'final'} model, after {plural(lineage.rounds, 'round')}",
-        "Workflow": lineage.workflow,
+        "Workflow": f"{lineage.workflow} with overlap" if overlaps(run.spec.workflow) else lineage.workflow,
         "Job": f"{job.name} ({job.uid})",
         "Environment": "a cluster" if job.environment == "cluster" else "a local run, with all sites on one machine",
         "Job file digest": job.digest,

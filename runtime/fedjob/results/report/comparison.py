@@ -228,11 +228,17 @@ class Comparison:
             yield f"The last scores are from different stages of training, as in {told}."
         if unscored := [run.label for run in self.runs if run.last and run.outcome.lacks_final_score]:
             yield f"The final model has no score, so the last scores are of an earlier model: {names_text(unscored)}."
+        yield from self._unlike_weights()
+
+    def _unlike_weights(self) -> Iterator[str]:
+        """Yield the reasons why a run's sites have scored other weights than the global model's."""
         for tensors, own in self._groups(lambda run: run.outcome.own_weights.tensors if run.scores else None).items():
             if tensors:
                 yield f"The scores used each site's own {tensors}: {names_text(own)}."
         if keeping := [run.label for run in self.runs if run.scores and run.outcome.own_weights.kind == "ScriptState"]:
             yield f"The scores may have used tensors that the script keeps at each site: {names_text(keeping)}."
+        if overlapping := [run.label for run in self.runs if run.scores and run.outcome.overlaps]:
+            yield f"In rounds with overlap, a site scores its estimate of the global model: {names_text(overlapping)}."
         types = self._groups(lambda run: run.job.spec.workflow.type if run.job and run.scores else None)
         for name, own in types.items() if len(types) > 1 else ():
             traits = traits_of(str(name))

@@ -11,8 +11,8 @@ from typing import NamedTuple
 from fedjob.base.text.formatting import metric_text, names_text
 from fedjob.results.report.compared_run import ComparedRun
 from fedjob.results.report.groups import Group, Spread, describe_coverage, has_diverged, is_usable
+from fedjob.results.report.summary import ALL_SITES
 
-ALL_SITES = "all sites"  # no site can have this name
 # A baseline must agree with its job in what decides a site's training and its scores.
 _SHARED_FIELDS = (
     "trainer.",
@@ -150,7 +150,7 @@ def _is_one_sided(scores: Sequence[Scores]) -> bool:
 
 def _list_last_scores(run: ComparedRun) -> dict[tuple[str, str], float]:
     record = run.outcome.scoring
-    if record is None:
+    if record is None or record.details.overlaps:  # each site's estimate would flatter the global model
         return {}
     totals = {metric: math.nan if has_diverged(run, metric) else value for metric, value in record.metrics.items()}
     by_site: dict[str, Mapping[str, float]] = {ALL_SITES: totals}
@@ -169,7 +169,8 @@ def describe_doubts(gains: Sequence[Gain], groups: Sequence[Group]) -> Iterator[
     if unpaired := _find_unpaired_runs(pairs, groups):
         yield (
             f"No gain is shown for {names_text(unpaired)}: that needs a complete federated run and a baseline with the "
-            "same trainer, sites, model, noise, seed and rounds, and a metric in common."
+            "same trainer, sites, model, noise, seed and rounds, and a metric in common. With overlap, it also needs the "
+            "final evaluation."
         )
     if any(_may_have_other_rows(run, pairs, unpaired) for group in groups for run in group.runs):
         yield (

@@ -23,7 +23,7 @@ from fedjob.results.report.score_section import list_blocks
 from fedjob.results.report.scores import list_score_sets
 from fedjob.results.report.site_differences import describe_comparison, grid
 from fedjob.results.report.statistics import histogram, statistics_charts
-from fedjob.results.report.summary import UPDATES, Outcome, SiteOutcome, read_outcome, short_message
+from fedjob.results.report.summary import ESTIMATES, UPDATES, Outcome, SiteOutcome, read_outcome, short_message
 from fedjob.results.report.tables import cells
 from fedjob.results.report.time_plots import saving_charts, time_charts, traffic_charts
 from fedjob.results.report.value_plots import logged_charts, score_charts
@@ -247,6 +247,8 @@ def _sections(outcome: Outcome) -> list[Section]:
     own = outcome.own_weights
     scored = qualify_model(f"{outcome.trained_model} at the start of its round", own.kind, own.tensors)
     scored = f"Each point scores {UPDATES if outcome.scores_updates else scored}"
+    if outcome.overlaps and not outcome.scores_updates:
+        scored = f"In rounds with overlap, a point scores {ESTIMATES} at the start of its round"
     has_final = outcome.evaluation and outcome.evaluation.metrics
     scored += f"; the last one scores {outcome.name_model('final')}." if has_final else "."
     if outcome.may_score_own_weights:

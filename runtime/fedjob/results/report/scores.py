@@ -59,6 +59,7 @@ def list_score_sets(outcome: Outcome) -> list[ScoreSet]:
     found: list[ScoreSet] = []
     if record := outcome.scoring:
         model = outcome.final_name if record.kind == "Evaluate" else f"before {round_text(record.round)}"
+        model = "estimated" if outcome.scores_estimates else model
         found += _list_sets_of_record(outcome, record, model, outcome.scored_model)
     found += _list_external_sets(outcome, "final")
     found += _list_best_sets(outcome)

@@ -16,6 +16,7 @@ class Point:
 
     rounds: completed before the sites scored or logged it. final: whether that was in the final evaluation.
     is_finite: whether the mean and the values of all sites are. The mean leaves out those that are not.
+    is_estimate: each site has scored its estimate of the global model.
     """
 
     rounds: int
@@ -25,12 +26,15 @@ class Point:
     low: float | None = None
     high: float | None = None
     is_finite: bool = True
+    is_estimate: bool = False
 
     @property
     def model(self) -> str:
         """The scored model, in words."""
         if self.final:
             return f"final model, {plural(self.rounds, 'round')}" if self.rounds else "initial model"
+        if self.is_estimate:
+            return f"sites' estimates after {plural(self.rounds, 'round')}"
         return f"after {plural(self.rounds, 'round')}" if self.rounds else "initial model"
 
 
@@ -53,7 +57,7 @@ def scores(outcome: Outcome) -> Series:
                 point = _point(completed if final else record.round, final, mean, sent.get(name, ()))
                 if name in record.details.metrics:  # its rows include those of sites that have no value of their own
                     point = replace(point, sites=len(coverage.pooled_sites(record)))
-                found[name].append(point)
+                found[name].append(replace(point, is_estimate=record.details.overlaps))
     return {name: tuple(points) for name, points in found.items() if points}
 
 

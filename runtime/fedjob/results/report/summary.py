@@ -48,6 +48,8 @@ from fedjob.telemetry.warnings import MODEL_NOT_LOADED
 # Reasons for which a site sent no result. Every other reason means that its result was refused.
 _SENT_NOTHING = frozenset({"PeerLost", "DeadlineExceeded", "Declined"})
 IN_TROUBLE = frozenset({"Lost", "Refused", "Declined"})  # states of a site
+ALL_SITES = "all sites"  # no site can have this name
+ESTIMATES = "the sites' estimates of the global model"
 UPDATES = "each site's model after its local training"
 _OWN_WEIGHTS = "the weights that each script held, which may not be the job's"
 _ROUNDS_THEN_SITES = re.compile(r"( of [\d,]+ rounds?); .*")  # the end of a complete job's message
@@ -355,7 +357,8 @@ class Outcome:
             return "each site's own final model" if self.has_own_models else self.name_model(self.final_name)
         if self.scores_updates:
             return f"{UPDATES}, not the global model"
-        earlier = f"{self.trained_model} at the start of {round_text(self.scoring.round)}"
+        model = ESTIMATES if self.scores_estimates else self.trained_model
+        earlier = f"{model} at the start of {round_text(self.scoring.round)}"
         if self.schedule is Schedule.LOCKSTEP:
             earlier = f"the network while it trained in {round_text(self.scoring.round)}"
         earlier = qualify_model(earlier, self.own_weights.kind, self.own_weights.tensors)
@@ -370,6 +373,21 @@ class Outcome:
     def has_own_models(self) -> bool:
         """Whether each site trains and scores a model of its own."""
         return any(record.details.own_models for record in self.rounds)
+
+    @property
+    def overlaps(self) -> bool:
+        """Whether sites have trained from their estimates of the global model, and scored those."""
+        return any(record.details.overlaps for record in self.rounds)
+
+    @property
+    def scores_estimates(self) -> bool:
+        """Whether `metrics` scores the sites' estimates of the global model."""
+        return self.scoring is not None and self.scoring.details.overlaps
+
+    @property
+    def total_label(self) -> str:
+        """The label of `metrics` beside those of the sites."""
+        return ALL_SITES if self.scores_estimates else "global"
 
     @property
     def trained_model(self) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any
 
+from fedjob.api.v1alpha1.workflows.overlap import OverlapOptions
 from fedjob.base.text.formatting import binary_unit, bytes_text, names_text, seconds_text
 from fedjob.results.report.bands import BAND_KEYS, bands
 from fedjob.results.report.plots import LINED_SITES, Chart, Key, Trace, bar_gap, escaped, plotted, round_axis
@@ -12,6 +13,7 @@ from fedjob.telemetry.records import SiteRound
 
 _SLOWEST = 8  # sites in a bar chart, which is then as tall as its neighbour
 _TALL_ROWS = 16
+_MUCH_WAITING = 0.2  # of a round
 _PHASE_COLOURS = {"train": "--blue", "aggregate": "--orange", "checkpoint": "--green"}
 _ACTIVITY_COLOURS = {"download": "--sky", "train": "--blue", "upload": "--purple", "idle": "--faint"}
 _TRANSFERS = (("download", "seconds_down"), ("train", "seconds_train"), ("upload", "seconds_up"))
@@ -91,7 +93,32 @@ def _plot_activities(outcome: Outcome) -> Chart:
     note = f" Waiting is transfers plus idle time, while other sites or the server work. {timed} of {updates} updates timed"
     untimed = [site.name for site in outcome.sites if not site.time.updates]
     note += f"; none of {names_text(untimed)}." if untimed else "."
+    if outcome.overlaps:
+        note += " With overlap, transfers run beside the training, and count only as idle time that they cause."
+    else:
+        note += _describe_overlap(outcome, list(means.values()))
     return _plot_site_bars("Training and waiting", means, "seconds, mean per update", note)
+
+
+def _describe_overlap(outcome: Outcome, sites: Sequence[Mapping[str, float]]) -> str:
+    """Return what overlap would save, if the job could have it and even the site that trains longest waits much.
+
+    sites: each one's mean seconds by activity.
+    """
+    spec = outcome.spec
+    has_option = spec is not None and isinstance(getattr(spec.workflow, "options", None), OverlapOptions)
+    if spec is None or not has_option or spec.privacy.differential is not None or spec.workflow.clients_per_round:
+        return ""
+    slowest = max(sites, key=lambda seconds: seconds["train"])
+    round_seconds = sum(slowest.values())
+    waiting_seconds = round_seconds - slowest["train"]
+    if waiting_seconds < _MUCH_WAITING * round_seconds:
+        return ""
+    saved = min(slowest["train"], waiting_seconds)
+    return (
+        f" With workflow.options.overlap, sites train while their updates travel, which would save up to "
+        f"{seconds_text(saved)} of a round's {seconds_text(round_seconds)} ({100 * saved / round_seconds:.0f} %)."
+    )
 
 
 def _plot_site_bars(title: str, means: Mapping[str, Mapping[str, float]], axis_title: str, remark: str = "") -> Chart:

@@ -24,7 +24,7 @@ from fedjob.results.report.plots import (
 )
 from fedjob.results.report.series import finite_mean
 from fedjob.results.report.site_bars import bars_by_site, related
-from fedjob.results.report.summary import Outcome
+from fedjob.results.report.summary import ALL_SITES, Outcome
 from fedjob.telemetry.coverage import pooled_sites
 from fedjob.telemetry.records import LoggedValue, RoundRecord
 
@@ -83,8 +83,9 @@ def _score_chart(outcome: Outcome, metric: str) -> Chart:
         records.append((end, outcome.evaluation))
 
     site_traces, site_legend = _site_curves(outcome, records, metric)
-    data = [*site_traces, _global_curve(outcome, records, metric)]
-    keys = [Key("━", "--ink", "global")]
+    label = ALL_SITES if outcome.overlaps else "global"
+    data = [*site_traces, _global_curve(outcome, records, metric, label)]
+    keys = [Key("━", "--ink", label)]
     if outcome.evaluation and metric in outcome.evaluation.metrics:
         data.append(_final_point(end, plotted(outcome.evaluation.metrics[metric])))
         keys.append(Key("◉", "--ink", "final model"))
@@ -111,9 +112,10 @@ def _site_curves(outcome: Outcome, records: _PlacedRecords, metric: str) -> tupl
     return traces, legend if has_values else []
 
 
-def _global_curve(outcome: Outcome, records: _PlacedRecords, metric: str) -> Trace:
+def _global_curve(outcome: Outcome, records: _PlacedRecords, metric: str, label: str) -> Trace:
     points = [(x, record.metrics[metric]) for x, record in records if metric in record.metrics]
-    return _global_line(points) | {"customdata": [outcome.round_text(x - 1) for x, _ in points]}
+    rounds = [outcome.round_text(x - 1) for x, _ in points]
+    return _global_line(points, label) | {"customdata": rounds}
 
 
 def _score_note(outcome: Outcome, metric: str) -> str:
@@ -135,17 +137,17 @@ def _lacks_sites(outcome: Outcome, record: RoundRecord, metric: str) -> bool:
     return len(sources) < outcome.job_sites(record)
 
 
-def _global_line(points: Sequence[tuple[float, float | None]]) -> Trace:
+def _global_line(points: Sequence[tuple[float, float | None]], label: str) -> Trace:
     return {
         "type": "scatter",
-        "name": "global",
+        "name": label,
         "x": [x for x, _ in points],
         "y": [plotted(y) for _, y in points],
         # No markers, so that those of the sites stay visible, except for a single point, which has no line.
         "mode": "markers" if len(points) == 1 else "lines",
         "line": {"color": "--ink", "width": 3},
         "marker": {"color": "--ink", "size": 9},
-        "hovertemplate": "global<br>%{customdata}: %{y:.4g}<extra></extra>",
+        "hovertemplate": label + "<br>%{customdata}: %{y:.4g}<extra></extra>",
     }
 
 
@@ -238,7 +240,7 @@ def _logged_line(outcome: Outcome, index: int, values: Sequence[LoggedValue], mo
 
 
 def _mean_line(points: Sequence[tuple[float, float]]) -> Trace:
-    return _global_line(points) | {"name": "mean", "hovertemplate": "mean of the sites: %{y:.4g}<extra></extra>"}
+    return _global_line(points, "mean") | {"hovertemplate": "mean of the sites: %{y:.4g}<extra></extra>"}
 
 
 def _thin(points: Sequence[tuple[float, LoggedValue]], most: int) -> list[tuple[float, LoggedValue]]:

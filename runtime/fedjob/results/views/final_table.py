@@ -32,7 +32,6 @@ from fedjob.telemetry import contribution, coverage, records
 from fedjob.telemetry.records import Cell, FeatureStatistics, last_rows
 from fedjob.telemetry.warnings import RESETS
 
-_GLOBAL = "global"
 _FRAME = 3  # cells of rich's box per column: a line and two blanks
 _GAP = 2  # cells between columns without a frame
 _LINES = 66  # approximate height of all tables together
@@ -203,7 +202,7 @@ def _laid_out(outcome: Outcome, width: int) -> tuple[list[Table], int]:
         return [], 0
     longest = max(min(width // 3, 24), 8)
     rows = [name_text(site.name, longest) for site in shown_sites(outcome)]
-    names = Column("site", (*rows, *(_SPREAD if _hides_sites(outcome) else ())), _GLOBAL)
+    names = Column("site", (*rows, *(_SPREAD if _hides_sites(outcome) else ())), outcome.total_label)
     columns, values = _columns(outcome, longest)
     most = len(columns) - values + SUMMARY_VALUES.value
     upright, turned = _beside(names, columns[:most], width), _beside(*_turned(names, columns[:most]), width)

@@ -37,7 +37,7 @@ from fedjob.results.views.live_sites import SITES_IN_FULL, explain_state, site_v
 from fedjob.results.views.round_lines import METRICS_IN_LINE, History, describe_rounds, find_new_rounds, format_metrics
 from fedjob.results.views.warning_lines import WarningLines
 from fedjob.telemetry import contribution
-from fedjob.telemetry.coverage import ROUND_LEGEND
+from fedjob.telemetry.coverage import OVERLAP_LEGEND, ROUND_LEGEND
 from fedjob.telemetry.records import RoundRecord, SiteStatus, Status
 
 Latest = Callable[[], Status | None]
@@ -134,17 +134,18 @@ def watch(latest: Latest, stop: threading.Event, console: Console, run_folder: P
 def _watch_plain(latest: Latest, stop: threading.Event, console: Console, history: History | None) -> Status | None:
     shown: Status | None = None
     gathered = GatheredLines()
-    has_legend = False
+    legend = ""
     stopped = False
     while True:
         current = latest() or shown
         if current is not None:
             new = find_new_rounds(shown, current)
             records = history.take(new) if history and new else []
+            fitting = _choose_legend(current, records)
             for line in gathered.lines(shown, current, math.inf if stopped else time.monotonic(), records):
-                if current.metrics and line.startswith(("round ", "rounds ")) and not has_legend:
-                    console.print(ROUND_LEGEND, highlight=False, soft_wrap=True)
-                    has_legend = True
+                if fitting and line.startswith(("round ", "rounds ")) and legend not in (fitting, OVERLAP_LEGEND):
+                    legend = fitting
+                    console.print(legend, highlight=False, soft_wrap=True)
                 console.print(line, markup=False, highlight=False, soft_wrap=True)
             shown = current
         if stopped or (shown is not None and shown.ended):
@@ -292,13 +293,24 @@ def render(recent: Sequence[Status], *, now: float, height: int = 40, width: int
     status = recent[-1]
     parts: list[RenderableType] = [_headline(status, now), _round_bar(status), _facts(recent)]
     if status.metrics and not status.ended:  # the summary of an ended job says more
-        parts.append(Text(ROUND_LEGEND, style="dim", no_wrap=True, overflow="ellipsis"))
+        parts.append(Text(_choose_legend(status), style="dim", no_wrap=True, overflow="ellipsis"))
     if course := contribution.course(status.progress.leader, status.progress.term, status.progress.order):
         parts.append(Text(f"last round: {'  '.join(course)}", no_wrap=True, overflow="ellipsis"))
     if status.sites:
         taken = len(filtered(width=width).render_lines(Group(*parts), pad=False))
         parts += [Text(""), *site_view(status, height - taken - 1, width)]
     return Group(*parts)
+
+
+def _choose_legend(status: Status, records: Sequence[RoundRecord] = ()) -> str:
+    """Return what the metrics of a status and of its new rounds score; "" if there are none."""
+    if records:
+        is_estimated = any(record.metrics and record.details.overlaps for record in records)
+    else:
+        is_estimated = any(basis.model == "Estimated" for basis in status.bases.values())
+    if is_estimated:
+        return OVERLAP_LEGEND
+    return ROUND_LEGEND if status.metrics else ""
 
 
 def _headline(status: Status, now: float) -> RenderableType:

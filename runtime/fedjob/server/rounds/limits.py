@@ -40,6 +40,7 @@ class Limits:
     rounds: int | None = None  # of training
     best_metric: str = ""  # selects the best model
     operating_point: OperatingPoint | None = None
+    overlaps: bool = False  # see `OverlapOptions`
     oldest_client: tuple[int, int] | None = None  # see `ServerConfig`
     slowdown: int = 1
     verifies_replay: bool = False  # the workflow may not be deterministic; see `state.sent_tasks`

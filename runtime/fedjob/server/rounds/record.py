@@ -6,9 +6,10 @@ import math
 from collections import Counter
 from dataclasses import replace
 
+from ...api.v1alpha1.fields import MAX_SECONDS
 from ...evaluation.thresholds import Thresholds
 from ...model import MetaKey
-from ...model.task_kinds import KEEPS_TENSORS, SCORES_UPDATE
+from ...model.task_kinds import KEEPS_TENSORS, SCORES_UPDATE, TRAIN_SECONDS
 from ...telemetry.records import Missing, RoundKind, RoundRecord, SiteRound, Transfer
 from ...telemetry.warnings import SCORES_INCOMPLETE
 from ...tensors.tree import Tree
@@ -56,6 +57,10 @@ def round_record(
     scored = list(answers.values())
     means = _means(scored, job.metric_weights.weigh(scored))
     _check_weights(job, scored, means)
+    sites = {name: _with_uploads(job, name, records[name]) for name in sorted(answers)}
+    overlaps = job.limits.overlaps and kind == "Train" and number > 0
+    if overlaps:
+        sites = {name: _with_stated_time(record, answers[name]) for name, record in sites.items()}
     return RoundRecord(
         round=number,
         kind=kind,
@@ -63,7 +68,7 @@ def round_record(
         phases={k: round(v, 4) for k, v in phases.items()},
         contributors=tuple(sorted(answers)),
         missing=tuple(missing[name] for name in sorted(missing.keys() - answers.keys())),
-        sites={name: _with_uploads(job, name, records[name]) for name in sorted(answers)},
+        sites=sites,
         metrics={**means, **job.details.metrics},
         bytes_in=traffic[0],
         bytes_out=traffic[1],
@@ -71,7 +76,7 @@ def round_record(
         bytes_wire=wire,
         bytes_int8=last.packed_size() if last and job.limits.int8_diff else 0,
         model_digest=digest,
-        details=replace(job.details, site_metrics={}),
+        details=replace(job.details, site_metrics={}, overlaps=overlaps),
         transfers=_transfers(job),
         job_sites=len(job.clients),
     )
@@ -176,6 +181,18 @@ def _sum_activities(job: Coordinator, site: str, record: SiteRound) -> dict[str,
         seconds["idle"] += lap["idle"]
         seconds["upload"] += lap["download"] + lap["train"] + lap["upload"]
     return {activity: round(each, 4) for activity, each in seconds.items()}
+
+
+def _with_stated_time(record: SiteRound, result: Message) -> SiteRound:
+    """Return a site's record with the training time that it states. Its transfers have run beside that training."""
+    seconds = result.meta.get(TRAIN_SECONDS)
+    if not isinstance(seconds, float) or not 0 <= seconds <= MAX_SECONDS:  # a site may withhold its meta
+        return replace(record, activities={})
+    if not record.activities:
+        return replace(record, seconds_train=seconds)
+    lap = sum(record.activities.values())
+    activities = {"download": 0.0, "train": seconds, "upload": 0.0, "idle": round(max(lap - seconds, 0.0), 4)}
+    return replace(record, seconds_train=seconds, activities=activities)
 
 
 def score_of(job: Coordinator, number: int, model: Tree | None, metric: str) -> Score:

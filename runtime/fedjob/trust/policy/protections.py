@@ -12,6 +12,7 @@ from fedjob.api.v1alpha1.privacy import (
     broken_privacy_rules,
     broken_threshold_rules,
 )
+from fedjob.api.v1alpha1.workflows.overlap import broken_overlap_rules
 from fedjob.privacy.differential_privacy.settings import noise_of, shortfall
 from fedjob.trust.policy.verdict import Objection
 
@@ -34,6 +35,7 @@ def _broken(spec: SiteJobSpec) -> Iterator[Broken]:
     if not spec.sites and not workflow.only_evaluates:
         yield Broken(("sites",), spec.sites, "at least one site that trains")
     yield from broken_threshold_rules(privacy, workflow)
+    yield from broken_overlap_rules(workflow, None, has_noise=privacy.differential is not None)
     if not privacy.masks and privacy.differential is None:
         return
     yield from broken_privacy_rules(privacy, workflow, keeps_best=False)

@@ -45,6 +45,7 @@ def simulate(world, seed):
     return job
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_a_job_completes_and_wastes_no_node(empty_world, seed):
     simulate(empty_world(), seed)
@@ -74,6 +75,7 @@ def test_the_status_says_what_the_job_waits_for(empty_world, has_events):
     assert (job.completed, job.status["sites"][1]["restarts"], "waitingTime" in job.status) == (3, 0, False)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("a", "b"), [((55,), (60,)), ((55,), (3, 55)), ((3,), (75, 3))])
 def test_sites_that_are_slower_than_the_limit_still_meet(empty_world, a, b):
     job = AutoscaledJob(empty_world(), {"a": Pool(minutes(*a)), "b": Pool(minutes(*b))})
@@ -114,6 +116,7 @@ def test_a_short_start_deadline_includes_the_wait_for_nodes(empty_world):
     assert (job.status["failure"], job.now) == ("StartDeadlineExceeded", 900)
 
 
+@pytest.mark.integration
 def test_a_site_that_loses_every_node_before_its_script_runs_does_not_hold_the_others_forever(empty_world):
     job = AutoscaledJob(empty_world(), {"a": Pool(minutes(1)), "b": Pool(minutes(30), minutes(20), minutes(10))})
     job.run()
@@ -121,6 +124,7 @@ def test_a_site_that_loses_every_node_before_its_script_runs_does_not_hold_the_o
     assert job.pools["a"].held_seconds < 7 * HOUR
 
 
+@pytest.mark.integration
 def test_a_site_that_loses_every_node_before_its_round_ends_frees_the_others_and_fails_the_job(empty_world):
     pools = {"a": Pool(minutes(1)), "b": Pool(minutes(25), minutes(1), minutes(180))}
     job = AutoscaledJob(empty_world(), pools, round_seconds=200 * MINUTE)
@@ -129,6 +133,7 @@ def test_a_site_that_loses_every_node_before_its_round_ends_frees_the_others_and
     assert job.pools["a"].held_seconds < 12 * HOUR
 
 
+@pytest.mark.integration
 def test_new_nodes_without_a_driver_are_a_fault_of_the_site(empty_world):
     broken = Pool(minutes(8), minutes(4), minutes(30, inf), nodes_with_driver=1)
     job = AutoscaledJob(empty_world(), {"a": Pool(minutes(1)), "b": broken})

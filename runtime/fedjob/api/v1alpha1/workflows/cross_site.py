@@ -9,12 +9,12 @@ from fedjob.api.limits import MATRIX_SITES
 from fedjob.api.v1alpha1.fields import Broken
 from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
-from fedjob.api.v1alpha1.workflows.fedavg import FedAvgOptions
+from fedjob.api.v1alpha1.workflows.fedavg import MeanOptions
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
 from fedjob.api.v1alpha1.workflows.swarm import SwarmOptions
 
 
-class CrossSiteOptions(FedAvgOptions):
+class CrossSiteOptions(MeanOptions):
     """Options of the rounds before a cross-site evaluation."""
 
     evaluate: bool = Field(default=True, description="Always true: the final model is a row of the matrix.")

@@ -6,16 +6,21 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import MOST_ROUNDS, ROUNDS_DESCRIPTION, Options, Workflow
+from fedjob.api.v1alpha1.workflows.overlap import OverlapOptions
 
 
-class FedAvgOptions(Options):
-    """Options of federated averaging."""
+class MeanOptions(Options):
+    """Options of a workflow that takes the mean of FedAvg."""
 
     weighting: Literal["Examples", "Uniform"] = Field(
         default="Examples",
         description="Weight of a site's update in the mean. Examples: its number of examples. Uniform: the "
         "same for every site.",
     )
+
+
+class FedAvgOptions(OverlapOptions, MeanOptions):
+    """Options of federated averaging."""
 
 
 class FedAvg(Workflow):

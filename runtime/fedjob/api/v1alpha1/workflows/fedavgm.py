@@ -6,10 +6,11 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 from fedjob.api.v1alpha1.workflow import Workflow
+from fedjob.api.v1alpha1.workflows.overlap import OverlapOptions
 from fedjob.api.v1alpha1.workflows.shared import BufferOptions, WeightingOptions
 
 
-class FedAvgMOptions(WeightingOptions, BufferOptions):
+class FedAvgMOptions(OverlapOptions, WeightingOptions, BufferOptions):
     """Options of FedAvgM."""
 
     server_learning_rate: float = Field(default=1.0, gt=0, description="Learning rate of the server.")

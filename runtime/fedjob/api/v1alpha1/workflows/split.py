@@ -8,11 +8,11 @@ from pydantic import Field
 from fedjob.api.v1alpha1.fields import MAX_ROUND_SECONDS, Broken, DnsLabel, TensorPattern
 from fedjob.api.v1alpha1.traits import HANDS_ON_RESULTS, Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 
-from .fedavg import FedAvgOptions
+from .fedavg import MeanOptions
 from .peer import PeerOptions, PeerWorkflow
 
 
-class SplitOptions(PeerOptions, FedAvgOptions):
+class SplitOptions(PeerOptions, MeanOptions):
     """Options of split learning."""
 
     top: DnsLabel = Field(default="top", description="Site that trains the top of the network. The others are bottoms.")

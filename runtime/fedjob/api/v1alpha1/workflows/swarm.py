@@ -6,11 +6,11 @@ from pydantic import Field
 
 from fedjob.api.v1alpha1.traits import Aggregation, Correction, Model, Schedule, Sends, Step, Traits
 
-from .fedavg import FedAvgOptions
+from .fedavg import MeanOptions
 from .peer import PeerOptions, PeerWorkflow
 
 
-class SwarmOptions(PeerOptions, FedAvgOptions):
+class SwarmOptions(PeerOptions, MeanOptions):
     """Options of swarm learning."""
 
 
