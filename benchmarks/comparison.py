@@ -21,6 +21,7 @@ _RUNS: dict[str, Callable[[Path, Work], PeerRun]] = {
     "nvflare-tuned": partial(nvflare.run, advice="memory"),
     "nvflare-far": partial(nvflare.run, advice="latency"),
     "flower": flower.run,
+    "flower-far": partial(flower.run, library="numpy"),  # each task is a new process, which would import PyTorch
 }
 
 
@@ -39,19 +40,25 @@ def peer_runs(
 
 
 def compared(
-    title: str, ours: list[float], runs: dict[str, PeerRun], failed: dict[str, str], goals: dict[str, float]
+    title: str,
+    ours: list[float],
+    runs: dict[str, PeerRun],
+    failed: dict[str, str],
+    goals: dict[str, float],
+    time_round: Callable[[list[float]], float] = statistics.median,
 ) -> Figure:
     """Compare each run with the same rounds of fedjob. A peer counts with its best run.
 
     ours: seconds of the rounds that every peer was asked for. goals: how many times faster than a peer fedjob should be.
+    time_round: returns the seconds of a round from those of all rounds of a run.
     """
     found: dict[str, dict[str, Any]] = {}
     for name, run in runs.items():
-        rounds, seconds = len(run.round_seconds), statistics.median(run.round_seconds)
+        rounds, seconds = len(run.round_seconds), time_round(run.round_seconds)
         notes = [f"out of memory; compared over {rounds} of {len(ours)} rounds"] if rounds < len(ours) else []
         if seconds < 2 * (poll := PEERS[framework(name)].POLL_SECONDS):
             notes.append(f"mostly measures its polling, every {poll:g} s")
-        ratio = seconds / statistics.median(ours[:rounds])
+        ratio = seconds / time_round(ours[:rounds])
         found[name] = {**asdict(run), "seconds": round(seconds, 3), "ratio": round(ratio, 2), "notes": notes}
     best = {
         peer: min((run for name, run in found.items() if framework(name) == peer), key=lambda run: run["ratio"])
@@ -64,7 +71,7 @@ def compared(
     ]
     return Figure(
         title=title,
-        value=round(statistics.median(ours), 6 if max(ours) < 1 else 3),
+        value=round(time_round(ours), 6 if max(ours) < 1 else 3),
         unit="s",
         goal=", ".join(f"≥ {goal:g} × faster than {NAMES[peer]}" for peer, goal in goals.items()),
         met=all(ratios.get(peer, 0) >= goal and peer not in map(framework, failed) for peer, goal in goals.items()),

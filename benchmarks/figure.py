@@ -26,6 +26,7 @@ class Settings:
     tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
     table_rows: of the CSV files that `tables` reads.
     scored_rows: the numbers of rows at each site that `scores` evaluates.
+    against: the commit with which the measures of against.py compare the working tree.
     releases: whose operators `placement` compares with; the first one sets the goal.
 
     `run.py --help` describes the other fields.
@@ -75,6 +76,7 @@ class Settings:
     placements: int = 3
     slow_links: tuple[tuple[float, int], ...] = ((1, 5 * MIB), (5, 12 * MIB), (5, 24 * MIB))  # Mbit/s, and a model
     listed_jobs: int = 1000
+    against: str = ""
     releases: tuple[str, ...] = ("20a10a60",)
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import runpy
 import shutil
+import sys
 import time
 from collections.abc import Iterator
 from dataclasses import replace
@@ -31,6 +31,10 @@ from fedjob.local.child import SERVER
 from fedjob.local.run import Run
 from fedjob.local.scripts import Scripts
 from fedjob.trust.security import certificates
+
+sys.path.append(str(ROOT / "tests"))  # the DNS server is that of the tests
+
+from harness.gateway.dns import Names
 
 _CONFIG = ROOT / "charts/fedjob/files/gateway.cfg"
 _GATEWAY, _SERVER, _PORT = "127.0.0.1", "127.0.0.2", 8443  # only the gateway's address is behind the link
@@ -129,7 +133,7 @@ def _gateway(folder: Path) -> Iterator[None]:
         "OPERATOR": "absent.cluster.local",
     }
     file, log = folder / _CONFIG.name, folder / "gateway.log"
-    with runpy.run_path(str(ROOT / "tests/harness/gateway/dns.py"))["Names"](_SERVER) as names:
+    with Names(_SERVER) as names:
         names.records[f"{_SERVICE}.svc.cluster.local"] = [_SERVER]
         text = _CONFIG.read_text(encoding="utf-8")
         file.write_text(text.replace("parse-resolv-conf", f"nameserver own {_SERVER}:{names.port}"), encoding="utf-8")

@@ -1,13 +1,10 @@
-"""The server's work on the updates of a round, in this version or the release. Usage: mean_rounds.py FOLDER SIZE SITES PARAMS
+"""The server's work on the updates of a round. Usage: mean_rounds.py FOLDER SIZE SITES PARAMS ROUNDS
 
-It runs one round for each line of its input, and prints a line of JSON. Storing the updates is not timed, but the scan
-for NaN on their arrival is.
+It prints a line of JSON for each round. Storing the updates is not timed, but the scan for NaN on their arrival is.
 """
 
 from __future__ import annotations
 
-import importlib
-import importlib.util
 import json
 import sys
 import time
@@ -18,33 +15,25 @@ from typing import Any
 import ml_dtypes
 import numpy as np
 
-from fedjob.api import JobSpec
+from fedjob.api import JobSpec, config
+from fedjob.base import files
 from fedjob.model.header import Header
 from fedjob.model.task_kinds import TRAIN
+from fedjob.server import master_file
+from fedjob.server.rounds import task_files
+from fedjob.server.state import checkpoint
 from fedjob.telemetry.records import SiteRound
 from fedjob.tensors import int8, precision
 from fedjob.tensors.safetensors import Layout, TensorSpec
 from fedjob.tensors.tree import LazyTree, Tree, to_encoder
+from fedjob.transport.objects import chunks
 from fedjob.workflows import aggregation, fedavg, finite
 from fedjob.workflows.peers import Train
 
-IS_RELEASE = importlib.util.find_spec("fedjob.server.master_file") is None
 TENSORS, DISTINCT_NUMBERS = 16, 1 << 18
 
 
-def load(module: str, released: str) -> Any:
-    """Import a module that has another name in the release."""
-    return importlib.import_module(f"fedjob.{released if IS_RELEASE else module}")
-
-
-checkpoint = load("server.state.checkpoint", "state.checkpoint")
-chunks = load("transport.objects.chunks", "objects.chunks")
-config = load("api.config", "config")
-files = load("base.files", "objects.files")
-task_files = load("server.rounds.task_files", "rounds.task_files")
-
-
-class TimedUpload(task_files.PartialUpload):  # type: ignore[misc,name-defined]
+class TimedUpload(task_files.PartialUpload):
     """An upload that adds up the CPU time of its scan."""
 
     scan_seconds = 0.0
@@ -73,7 +62,7 @@ class Server:
         self._begin_round(fedavg.State(0, precision.master_form(draw_model(size, seed=0))))
 
     def run_round(self) -> dict[str, Any]:
-        """Return the times from the stored updates to the next task's file, and that file's digest."""
+        """Return the times from the stored updates to the next task's file, and the peak memory."""
         uploads = [self._store_update(number) for number in range(1, len(self._spec.sites) + 1)]
         used = list(self._folder.rglob("*.safetensors")) + [upload.partial.paths[0] for upload in uploads]
 
@@ -90,12 +79,10 @@ class Server:
         cpu_seconds = time.process_time() - cpu_began + sum(upload.partial.scan_seconds for upload in uploads)
 
         files.recycle(used, self._recycled)
-        digest = self._task.parts["params"].digest
-        return {"cpuSeconds": cpu_seconds, "seconds": seconds, "peakBytes": read_peak_bytes(), "digest": digest}
+        return {"cpuSeconds": cpu_seconds, "seconds": seconds, "peakBytes": read_peak_bytes()}
 
     def _begin_round(self, state: fedavg.State) -> None:
-        if not IS_RELEASE:
-            importlib.import_module("fedjob.server.master_file").skip(self._spec, state)
+        master_file.skip(self._spec, state)
         checkpoint.save(self._folder / "checkpoint", state, 0.0, recycled=self._recycled)
         if state.round == 0:  # or each further state would be synced at once
             checkpoint.make_durable(self._folder / "checkpoint")
@@ -137,5 +124,5 @@ def read_peak_bytes() -> int:
 if __name__ == "__main__":
     config.tune_malloc()
     server = Server(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), sys.argv[4])
-    for _ in sys.stdin:
-        print(json.dumps(server.run_round()), flush=True)
+    for _ in range(int(sys.argv[5])):
+        print(json.dumps(server.run_round()))

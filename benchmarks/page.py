@@ -12,37 +12,36 @@ import re
 import statistics
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import plot
 from folders import ROOT
 
-PAGES = (ROOT / "docs/reference/benchmarks.md", ROOT / "docs/contributing/benchmarks.md", ROOT / "README.md")
+PAGES = (ROOT / "docs/reference/benchmarks.md", ROOT / "README.md")
 PICTURE, RECORDED = ROOT / "docs/images/benchmarks.svg", ROOT / "benchmarks/recorded.json"
 SUBJECTS = (
     "transfer", "round", "empty-round", "startup", "memory", "large-object", "scaling", "many-sites",
     "secure-aggregation",
 )  # fmt: skip
+_HOSPITAL = ("hospital", "hospital-training")
 _FAR = ("far-round", "far-buffers", "far-sites")
 _DELTAS = ("deltas-slow", "deltas-float32", "deltas-far-slow", "deltas-far")
-_GOALS = (
-    "release-cpu", "mean-cpu", "release-random", "release-loopback", "release-lossy", "release-first", "server-memory",
-)  # fmt: skip
 # The measures of each block that is not named after its only one.
 _SOURCES = {
     "machine": (),
-    "headline": (),
+    "headline": (),  # this table and the next two name the setup of each row
+    "hospital": (),
+    "far-round": (),
     "comparison": ("round", "empty-round", "startup"),
     "round": ("round", "scaling"),
-    "far-round": _FAR,
     "deltas": _DELTAS,
-    "goals": _GOALS,
     "gateway": ("gateway", "remote-sites"),
     "secure-sums": ("secure-aggregation",),
     "masked-jobs": ("secure-aggregation",),
 }
-_PEERS = {"nvflare": "nvflare", "flower": "flwr"}  # with their distributions
+_PEERS = ("nvflare", "flower")
 _BLOCK = re.compile(r"(<!-- benchmarks/page\.py: ([a-z-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _WEIGHTS = {
     "copied": "`receive()`, then `load_state_dict`",
@@ -57,6 +56,7 @@ _SUMS = {
 }
 _SIMULATORS = {
     "fedjob": plot.OURS,
+    "fedjob-in-process": f"{plot.OURS} `--debug`",
     "flower": "Flower, 2 CPUs a client (default)",
     "flower-tuned": "Flower, 1 CPU a client",
 }
@@ -75,7 +75,7 @@ def write(result: dict[str, Any]) -> None:
 def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any]:
     """Return a result with the recorded figures in place of those that are absent, skipped or failed.
 
-    Each figure keeps its processor. The machine is that of `round`, which the chart shows.
+    Each figure keeps its processor and versions. The machine is that of `round`, which the chart shows.
     """
     taken = _list_figures(result)
     if result["machine"]["cores"] != recorded["machine"]["cores"]:
@@ -85,8 +85,7 @@ def completed(result: dict[str, Any], recorded: dict[str, Any]) -> dict[str, Any
 
 
 def _list_figures(result: dict[str, Any]) -> dict[str, Any]:
-    processor = result["machine"]["processor"]
-    return {name: {"processor": processor, **figure} for name, figure in result.items() if figure.get("detail")}
+    return {name: figure for name, figure in result.items() if figure.get("detail")}
 
 
 def filled(text: str, result: dict[str, Any]) -> str:
@@ -95,15 +94,43 @@ def filled(text: str, result: dict[str, Any]) -> str:
 
 
 def _write_block(name: str, result: dict[str, Any]) -> str:
-    block = _BLOCKS[name](result)
-    usual = result["machine"]["processor"]
     figures = _select(result, _SOURCES.get(name, (name,)))
-    processors = {measure: figure.get("processor", usual) for measure, figure in figures.items()}
-    for other in sorted(set(processors.values()) - {usual}):
-        measures = [f"`{measure}`" for measure, processor in processors.items() if processor == other]
-        subject = "Processor" if len(measures) == len(figures) else f"Processor of {', '.join(measures)}"
-        block += f"\n\n{subject}: {other}."
-    return block
+    setups = _name_setups({f"`{measure}`": figure for measure, figure in figures.items()}, "Benchmark")
+    return "\n\n".join([_BLOCKS[name](result), *setups])
+
+
+def _name_setups(figures: dict[str, dict[str, Any]], noun: str) -> list[str]:
+    """Return a paragraph with the processor and the versions of each figure, if there is one.
+
+    figures: by their labels. noun: what those name, such as "Row".
+    """
+    groups = _group_by_setup(figures)
+    sentences = []
+    for setup, labels in groups:
+        versions = ", ".join(f"{name} {version}" for name, version in setup.items() if name != "processor")
+        subject = "Measured" if len(groups) == 1 else f"{noun}{'s' * (len(labels) > 1)} {', '.join(labels)}: measured"
+        sentences.append(f"{subject} on {setup['processor']} with {versions}.")
+    return ["\n".join(sentences)] if sentences else []
+
+
+def _group_by_setup(figures: dict[str, dict[str, Any]]) -> list[tuple[dict[str, str], list[str]]]:
+    """Return each setup with the labels of its figures. Figures share one unless a processor or version differs."""
+    groups: list[tuple[dict[str, str], list[str]]] = []
+    for label, figure in figures.items():
+        own = {"processor": figure["processor"], **figure["versions"]}
+        for setup, labels in groups:
+            if setup | own == own | setup:
+                setup.update(own)
+                labels.append(label)
+                break
+        else:
+            groups.append((own, [label]))
+    return groups
+
+
+def _name_setups_of_rows(figures: Iterable[dict[str, Any]]) -> list[str]:
+    """Return a paragraph with the processor and the versions of a table that has a row for each figure."""
+    return _name_setups({str(number): figure for number, figure in enumerate(figures, 1)}, "Row")
 
 
 def _select(result: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
@@ -121,8 +148,7 @@ def _machine(result: dict[str, Any]) -> str:
 
 def _comparison(result: dict[str, Any]) -> str:
     round_, start = result["round"], result["startup"]
-    peers = {plot.framework(name): run for name, run in round_["detail"]["peers"].items()}
-    systems = [plot.OURS, *peers]
+    systems = [plot.OURS, *round_["peers"]]
     rows = {label: {bar.system: bar.text for bar in bars} for label, bars in plot.round_times(result)}
     rows["Start-up, to the first model at a client"] = {
         system: f"{plot.rounded(seconds)} s"
@@ -132,13 +158,8 @@ def _comparison(result: dict[str, Any]) -> str:
         bars = plot.peaks(round_["detail"], roles)
         rows[f"Memory of the {label}, {round_['detail']['size']} model"] = {bar.system: bar.text for bar in bars}
     lines = ([label, *(row.get(system, "") for system in systems)] for label, row in rows.items())
-    return "\n\n".join([_table(["", plot.OURS, *_name_peers(round_).values()], lines), *_list_notes([round_])])
-
-
-def _name_peers(figure: dict[str, Any]) -> dict[str, str]:
-    """Return the name and version of each peer that has run."""
-    runs = {plot.framework(name): run for name, run in figure["detail"]["peers"].items()}
-    return {peer: f"{plot.NAMES[peer]} {run['versions'][_PEERS[peer]]}" for peer, run in runs.items()}
+    head = ["", *(plot.NAMES.get(system, system) for system in systems)]
+    return "\n\n".join([_table(head, lines), *_list_notes([round_])])
 
 
 def _list_notes(figures: Iterable[dict[str, Any]]) -> list[str]:
@@ -154,36 +175,58 @@ def _list_notes(figures: Iterable[dict[str, Any]]) -> list[str]:
 def _compare_times(figure: dict[str, Any]) -> list[str]:
     """Return the cells with the round times of fedjob and of each peer."""
     ratios = figure["detail"]["ratios"]
-    cells = {peer: f"{plot.rounded(figure['peers'][peer])} s ({ratio:.1f} ×)" for peer, ratio in ratios.items()}
-    return [f"{plot.rounded(figure['value'])} s", *(cells.get(peer, "not measured") for peer in _PEERS)]
+    cells = {peer: _format_round(figure["peers"][peer], figure, ratio) for peer, ratio in ratios.items()}
+    return [_format_round(figure["value"], figure), *(cells.get(peer, "not measured") for peer in _PEERS)]
+
+
+def _format_round(seconds: float, figure: dict[str, Any], ratio: float = 0.0) -> str:
+    """Format the time of a round, with its ratio to fedjob's, and with the utilization if the sites train."""
+    text = f"{plot.rounded(seconds)} s"
+    if ratio:
+        text += f" ({ratio:.1f} ×)"
+    if training_seconds := figure["detail"].get("training_seconds"):
+        text += f", {training_seconds / seconds:.0%}"
+    return text
+
+
+def _list_variants(figure: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the figure of a job on an emulated link, and then its figure with overlap, each by its conditions."""
+    conditions = "{job}, {link}, {buffers}".format_map(figure["detail"])
+    variants = {conditions: figure}
+    for overlapping in figure["further"]:
+        variants[f"{conditions}, with overlap"] = figure | overlapping
+    return variants
 
 
 def _headline(result: dict[str, Any]) -> str:
-    rows = [
-        ["Round, {job}, {link}, {buffers}".format_map(figure["detail"]), *_compare_times(figure)]
-        for figure in _select(result, _FAR).values()
-    ]
-    round_ = result["round"]
-    rows.append(["Round, {size}, {clients} sites, loopback".format_map(round_["detail"]), *_compare_times(round_)])
+    figures = {}
+    for figure in _select(result, _HOSPITAL + _FAR).values():
+        conditions, variant = _list_variants(figure).popitem()  # with overlap, if the sites train
+        figures[f"Round, {conditions}"] = variant
+    figures["Round, {size}, {clients} sites, loopback".format_map(result["round"]["detail"])] = result["round"]
+    rows = [[label, *_compare_times(figure)] for label, figure in figures.items()]
+
     simulation = result.get("simulation", {}).get("detail")
     if simulation and "flower-tuned" in simulation["runs"]:
         ours, flower = (f"{simulation['runs'][name]['seconds']:.1f} s" for name in ("fedjob", "flower-tuned"))
         label = "Simulation on MNIST, {sites} sites, {rounds} rounds".format_map(simulation)
         rows.append([label, ours, "not measured", flower])
-    names = plot.NAMES | _name_peers(round_)
-    return _table(["", plot.OURS, *(names[peer] for peer in _PEERS)], rows)
+        figures[label] = result["simulation"]
+    table = _table(["", plot.OURS, *(plot.NAMES[peer] for peer in _PEERS)], rows)
+    return "\n\n".join([table, *_name_setups_of_rows(figures.values())])
 
 
-def _far_round(result: dict[str, Any]) -> str:
-    if not (figures := _select(result, _FAR).values()):
+def _far_round(result: dict[str, Any], names: Sequence[str] = _FAR) -> str:
+    if not (figures := _select(result, names).values()):
         return _ABSENT
+    variants = {conditions: variant for figure in figures for conditions, variant in _list_variants(figure).items()}
     rows = []
-    for figure in figures:
-        detail = figure["detail"]
-        plain = f"{plot.rounded(detail['runs']['plain'][0]['seconds'])} s"
-        rows.append(["{job}, {buffers}".format_map(detail), detail["compared_rounds"], plain, *_compare_times(figure)])
+    for conditions, variant in variants.items():
+        detail = variant["detail"]
+        plain = _format_round(detail["plain_seconds"], variant) if "plain_seconds" in detail else ""
+        rows.append([conditions, detail["compared_rounds"], plain, *_compare_times(variant)])
     head = ["Job", "Rounds", f"{plot.OURS} without deltas", plot.OURS, *(plot.NAMES[peer] for peer in _PEERS)]
-    return "\n\n".join([_table(head, rows), *_list_notes(figures)])
+    return "\n\n".join([_table(head, rows), *_list_notes(figures), *_name_setups_of_rows(variants.values())])
 
 
 def _high_latency(result: dict[str, Any]) -> str:
@@ -218,13 +261,11 @@ def _deltas(result: dict[str, Any]) -> str:
     return _table(["Link", "Job", "Weights", "Bytes sent", "Speed-up in each run"], rows) if rows else _ABSENT
 
 
-def _goals(result: dict[str, Any]) -> str:
-    rows = []
-    for figure in _select(result, _GOALS).values():
-        for row in (figure, *figure["further"]):
-            goal = row["goal"] + (", missed" if row["goal"] and not row["met"] else "")
-            rows.append([row["title"], f"{plot.rounded(row['value'])} {row['unit']}", goal])
-    return _table(["Measure", "Result", "Goal"], rows) if rows else _ABSENT
+def _server_memory(result: dict[str, Any]) -> str:
+    if not (figure := _select(result, ["server-memory"]).get("server-memory")):
+        return _ABSENT
+    rows = [[row["detail"]["link"], f"{row['value']:.0f} MiB"] for row in (figure, *figure["further"])]
+    return _table(["{job}, {weights}".format_map(figure["detail"]), "Server's peak"], rows)
 
 
 def _stalled_sites(result: dict[str, Any]) -> str:
@@ -328,6 +369,21 @@ def _boosted_trees(result: dict[str, Any]) -> str:
     return _table([f"{detail['rounds']} trees, 30 features", *head], rows)
 
 
+def _boosted_trees_link(result: dict[str, Any]) -> str:
+    if not (figure := _select(result, ["boosted-trees-link"]).get("boosted-trees-link")):
+        return _ABSENT
+    costs = (figure, *figure["further"])
+    rows = [[cost["title"].partition(": ")[0], f"{cost['value']:.2f} {cost['unit']}"] for cost in costs]
+    return _table([figure["title"].partition(": ")[2], plot.OURS], rows)
+
+
+def _regression(result: dict[str, Any]) -> str:
+    if not (figure := _select(result, ["regression"]).get("regression")):
+        return _ABSENT
+    rows = [[fit["title"].partition(": ")[2], f"{fit['value']:.2f} s"] for fit in (figure, *figure["further"])]
+    return _table(["Model", figure["title"].partition(": ")[0]], rows)
+
+
 def _tables(result: dict[str, Any]) -> str:
     if not (detail := result.get("tables", {}).get("detail")):
         return _ABSENT
@@ -428,9 +484,10 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "machine": _machine, "comparison": _comparison, "round": _round, "many-sites": _many_sites, "transfer": _transfer,
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "headline": _headline,
-    "far-round": _far_round, "high-latency": _high_latency,
+    "hospital": partial(_far_round, names=_HOSPITAL), "far-round": _far_round, "high-latency": _high_latency,
     "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement, "console": _console,
-    "deltas": _deltas, "stalled-sites": _stalled_sites, "base-model": _base_model, "scores": _scores, "goals": _goals,
+    "deltas": _deltas, "stalled-sites": _stalled_sites, "base-model": _base_model, "scores": _scores,
+    "server-memory": _server_memory, "boosted-trees-link": _boosted_trees_link, "regression": _regression,
 }  # fmt: skip
 
 
@@ -439,6 +496,6 @@ if __name__ == "__main__":
     if lacking := [name for name in SUBJECTS if "detail" not in told.get(name, {})]:
         sys.exit(f"{sys.argv[1]} lacks figures; add them with: make bench ONLY={','.join(lacking)} ARGS=--keep")
     if sys.argv[2:] == ["-"]:
-        print(*(block(told) for block in _BLOCKS.values()), sep="\n\n")
+        print(*(_write_block(name, told) for name in _BLOCKS), sep="\n\n")
     else:
         write(told)

@@ -19,8 +19,9 @@ _COLOURS = {OURS: "#2563eb", "nvflare": "#9aa3af", "flower": "#c9a66b"}
 NAMES = {
     "nvflare": "NVFLARE",
     "nvflare-tuned": "NVFLARE, tuned",
-    "nvflare-far": "NVFLARE, large chunks",
+    "nvflare-far": "NVFLARE, tuned for the link",
     "flower": "Flower",
+    "flower-far": "Flower, tuned for the link",
 }
 # The processes whose memory compares: supervisors and relays are left out for every framework.
 AGGREGATING = {OURS: "server", "nvflare": "server job", "flower": "ServerApp"}
@@ -167,8 +168,8 @@ def html(found: Sequence[Chart], caption: str) -> str:
 
 
 def caption(machine: dict[str, Any]) -> str:
-    """Return the machine and date of a result."""
-    return f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB, {machine['date'][:10]}"
+    """Return the machine of a result."""
+    return f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB"
 
 
 def draw(result: dict[str, Any], path: Path) -> None:

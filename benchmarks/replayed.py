@@ -26,8 +26,8 @@ from fedjob.telemetry.records import RoundRecord, read_history
 
 FAR = DEFAULT
 SLOW = replace(FAR, bytes_per_second=1e8 / 8, round_trip_seconds=0.01, queue_bytes=FAR.queue_bytes // 10)
+HOSPITAL = replace(SLOW, round_trip_seconds=0.05)
 FAR_AND_SLOW = replace(FAR, bytes_per_second=FAR.bytes_per_second / 4, queue_bytes=FAR.queue_bytes // 4)
-LOSSY = replace(FAR, loss=1e-5)
 LARGE_BUFFERS = replace(FAR, send_bytes=64 * MIB, receive_bytes=64 * MIB)
 _TENSORS = 64
 _SECONDS_PER_GIB = 600.0  # timeout of a round
@@ -38,7 +38,8 @@ class Case:
     """A job and its link, which all sites share; None for loopback.
 
     fraction: the model's size, relative to `Settings.far_model`. kind: of the weights.
-    warm_up: rounds before the `rounds` that count. turns: how often each arm runs. pauses: whether sites "train".
+    warm_up: rounds before the `rounds` that count. turns: how often each arm runs.
+    pause: the time for which the sites "train" in each round, relative to `Settings.idle_seconds`.
     """
 
     link: Conditions | None
@@ -48,15 +49,23 @@ class Case:
     warm_up: int = 0
     rounds: int = 3
     turns: int = 1
-    pauses: bool = False
+    pause: float = 0.0
     sample_seconds: float = 0.5  # sampling memory more often would take CPU time from the job
+
+    def time_round(self, round_seconds: list[float]) -> float:
+        """Return the mean of the rounds that count, or of all if a run has ended during the warm-up."""
+        return statistics.mean(round_seconds[self.warm_up :] or round_seconds)
 
 
 @dataclass(frozen=True)
 class Arm:
-    """One side of a comparison. deltas: the job's losslessDeltas. runtime: the directory with the package fedjob."""
+    """One side of a comparison.
+
+    deltas: the job's losslessDeltas. overlaps: its option overlap. runtime: the directory with the package fedjob.
+    """
 
     deltas: str = "Auto"
+    overlaps: bool = False
     runtime: Path = ROOT / "runtime"
 
 
@@ -70,7 +79,6 @@ class Run:
     """
 
     round_seconds: list[float]
-    first_download_seconds: float
     seconds: float
     download_seconds: float
     upload_seconds: float
@@ -84,7 +92,7 @@ class Run:
 def run_arms(settings: Settings, name: str, case: Case, arms: dict[str, Arm]) -> dict[str, list[Run]]:
     """Run each arm in each turn; every other turn reverses their order.
 
-    Raises NoLinkError, or MeasureError, also if the runs' models differ.
+    Raises NoLinkError, or MeasureError, also if the models of the runs without overlap differ.
     """
     folder, work = emptied(settings.folder / name), plan_work(settings, case)
     runs: dict[str, list[Run]] = {label: [] for label in arms}
@@ -97,15 +105,16 @@ def run_arms(settings: Settings, name: str, case: Case, arms: dict[str, Arm]) ->
                 runs[label].append(run)
     finally:
         lightened(folder)
-    if len({digest for found in runs.values() for run in found for digest in run.digests}) != 1:
-        raise MeasureError(f"the runs of {' and '.join(arms)} ended with different models; see {folder}")
+    synchronous = [label for label, arm in arms.items() if not arm.overlaps]  # overlap gives each site a local model
+    if len({digest for label in synchronous for run in runs[label] for digest in run.digests}) > 1:
+        raise MeasureError(f"the runs of {' and '.join(synchronous)} ended with different models; see {folder}")
     return runs
 
 
 def plan_work(settings: Settings, case: Case) -> Work:
     """Return the job of a case. Its last round only delivers the model that ends the round before."""
     size, rounds = int(settings.far_model * case.fraction), case.warm_up + case.rounds + 1
-    pause_seconds = settings.idle_seconds if case.pauses else 0.0
+    pause_seconds = settings.idle_seconds * case.pause
     seconds = START_SECONDS + rounds * (ROUND_SECONDS + pause_seconds + case.sites * size / GIB * _SECONDS_PER_GIB)
     return Work(case.sites, rounds, _TENSORS, size // 4 // _TENSORS, seconds, case.link, pause_seconds)
 
@@ -114,7 +123,7 @@ def describe_case(settings: Settings, case: Case) -> dict[str, str]:
     """Return the conditions of a case in words: its job, weights and link."""
     work = plan_work(settings, case)
     job = f"{size_text(work.size)}, {case.sites} site{'s' * (case.sites > 1)}"
-    if case.pauses:
+    if case.pause:
         job += f", {work.pause_seconds:g} s of training"
     return {"job": job, "weights": _choose_weights(settings, case), "link": _describe_link(case.link)}
 
@@ -156,6 +165,7 @@ def _run_job(folder: Path, case: Case, work: Work, arm: Arm, seed: int) -> Run:
         (str(folder.parent), str(work.pause_seconds)),
         sample_seconds=case.sample_seconds,
         exchange={"losslessDeltas": arm.deltas},
+        options={"overlap": True} if arm.overlaps else {},
         model={"initial": {"path": str(folder.parent / weights.INITIAL)}},
         runtime=arm.runtime,
     )
@@ -175,7 +185,6 @@ def _run_job(folder: Path, case: Case, work: Work, arm: Arm, seed: int) -> Run:
     downloads, uploads = _time_calls(run, "receiving", "received"), _time_calls(run, "sending", "sent")
     return Run(
         round_seconds=[round(each, 3) for each in seconds],
-        first_download_seconds=round(downloads[0], 3),
         seconds=round(statistics.median(seconds[case.warm_up :]), 3),
         download_seconds=round(statistics.median(downloads[case.warm_up + 1 :]), 3),
         upload_seconds=round(statistics.median(uploads[case.warm_up :]), 3),

@@ -2,6 +2,7 @@
 
 Each measure is a module with `measure(settings) -> Figure`. Peers are installed before the first measure.
 `--smoke` runs every measure in a small size, as a test; its figures are meaningless.
+`--against REV` compares the working tree with a commit, and writes no result.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
+import against
 import aggregators
 import base_delivery
 import boosted_trees
@@ -39,7 +41,7 @@ import plot
 import pooled_scores
 import profile_round
 import read_tables
-import regressions
+import regression_fits
 import relayed_round
 import scaling
 import secure_aggregation
@@ -77,7 +79,6 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "slow-link": slow_link.measure,
     **far_round.MEASURES,
     **deltas.MEASURES,
-    **regressions.MEASURES,
     "mean-cpu": mean_cpu.measure,
     "server-memory": server_memory.measure,
     "stalled-sites": stalled_sites.measure,
@@ -87,6 +88,8 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "secure-aggregation": secure_aggregation.measure,
     "simulation": simulation.measure,
     "boosted-trees": boosted_trees.measure,
+    "boosted-trees-link": boosted_trees.measure_on_link,
+    "regression": regression_fits.measure,
     "tables": read_tables.measure,
     "scores": pooled_scores.measure,
     "placement": placement.measure,
@@ -104,7 +107,7 @@ SMOKE = Settings(
     links=("resets",), round_trip_seconds=0.004, gateway_job=(16 * MIB, 2), remote_job=(4 * MIB, 3),
     far_model=16 * MIB, turns=1, fine_tunes=False,
     exchanges=(traffic.INT8,), example_seeds=0, masked_values=1_000_000, simulated_sites=4, simulated_rounds=2,
-    tree_rows=(1000, 4000), tree_rounds=2, table_rows=1000, placed_jobs=5, placements=1, listed_jobs=20,
+    tree_rows=(1000, 4000), tree_rounds=2, table_rows=20_000, placed_jobs=5, placements=1, listed_jobs=20,
     slow_links=((20, MIB),), scored_rows=(2000,),
 )  # fmt: skip
 
@@ -114,29 +117,36 @@ def main() -> int:
     only, keep, settings = _arguments()
     # Exit on SIGTERM through `finally`, which ends the started processes.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    for name in settings.peers:
-        PEERS[name].install()
-    if "simulation" in only and "flower" in settings.peers:
-        simulation.install()
-    result, described, figures, failures = settings.folder.with_suffix(".json"), machine.describe(), {}, {}
-    written: dict[str, Any] = {"machine": described}
+    described = machine.describe()
+    figures: dict[str, Figure] = {}
+    failures: dict[str, str] = {}
+    result = settings.folder.with_suffix(".json")
+    if not settings.against:
+        _install_peers(only, settings)
     for name in only:
         print(f"{name} …", file=sys.stderr, flush=True)
         try:
-            figures[name] = _with_load(MEASURES[name], settings)
+            figures[name] = _with_load((against.MEASURES if settings.against else MEASURES)[name], settings)
         except NoLinkError as e:
             figures[name] = Figure(f"skipped: {e}", 0.0, "", "", False)
         except (MeasureError, OSError, subprocess.SubprocessError) as e:
             failures[name] = str(e)
-        written = _write(result, described, figures, failures, keep=keep)  # now, in case the next measure crashes
-    for form in (".svg", ".html"):
-        plot.draw(written, result.with_suffix(form))
+        if not settings.against:
+            _write(result, described, figures, failures, keep=keep)  # now, in case the next measure crashes
     Console().print(table(figures))
     print(f"{described['processor']}, {described['cores']} cores, {described['memory_gib']} GiB")
-    print(result.relative_to(ROOT) if result.is_relative_to(ROOT) else result)
+    if not settings.against:
+        print(result.relative_to(ROOT) if result.is_relative_to(ROOT) else result)
     for name, why in failures.items():
         print(f"{name} failed: {why}", file=sys.stderr)
     return 1 if failures else 0
+
+
+def _install_peers(only: tuple[str, ...], settings: Settings) -> None:
+    for name in settings.peers:
+        PEERS[name].install()
+    if "simulation" in only and "flower" in settings.peers:
+        simulation.install()
 
 
 def _with_load(measure: Callable[[Settings], Figure], settings: Settings) -> Figure:
@@ -148,15 +158,27 @@ def _with_load(measure: Callable[[Settings], Figure], settings: Settings) -> Fig
 
 def _write(
     path: Path, described: dict[str, Any], figures: dict[str, Figure], failures: dict[str, str], *, keep: bool
-) -> dict[str, Any]:
-    """Write the result, and return it. keep: retain the results of other measures in the file."""
+) -> None:
+    """Write the result and its charts. keep: retain the results of other measures in the file."""
     old: dict[str, Any] = json.loads(path.read_text(encoding="utf-8")) if keep and path.exists() else {}
-    new = {name: {**asdict(figure), "taken": described["date"]} for name, figure in figures.items()}
+    new = {name: asdict(figure) | _describe_setup(figure, described) for name, figure in figures.items()}
     new |= {name: {"met": False, "error": why, "taken": described["date"]} for name, why in failures.items()}
     result = {name: (old | new)[name] for name in MEASURES if name in old | new} | {"machine": described}
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(json.dumps(result, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")
-    return result
+    for form in (".svg", ".html"):
+        plot.draw(result, path.with_suffix(form))
+
+
+def _describe_setup(figure: Figure, described: dict[str, Any]) -> dict[str, Any]:
+    """Return when and with what a figure was taken, which it keeps beside figures of other runs."""
+    measured = {plot.framework(name) for name in figure.peers}
+    versions = {plot.NAMES[name]: peer.VERSION for name, peer in PEERS.items() if name in measured}
+    return {
+        "taken": described["date"],
+        "processor": described["processor"],
+        "versions": {"Python": described["python"], **versions},
+    }
 
 
 def table(figures: dict[str, Figure]) -> Table:
@@ -177,8 +199,13 @@ def table(figures: dict[str, Figure]) -> Table:
 
 def _arguments() -> tuple[tuple[str, ...], bool, Settings]:
     """Return the measures to run, whether to keep other results, and the settings."""
-    given = vars(_parser().parse_args())
+    parser = _parser()
+    given = vars(parser.parse_args())
+    measures = against.MEASURES if given.get("against") else MEASURES
+    given.setdefault("only", tuple(measures))
     only, keep, smoke = (given.pop(name) for name in ("only", "keep", "smoke"))
+    if unknown := [name for name in only if name not in measures]:
+        parser.error(f"--against cannot run {', '.join(unknown)}; known: {', '.join(measures)}")
     if smoke:
         given.setdefault("peers", ())
     base = SMOKE if smoke else Settings(peers=tuple(PEERS))
@@ -190,13 +217,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, argument_default=argparse.SUPPRESS
     )
-    parser.add_argument(
-        "--only",
-        type=_some_of(MEASURES),
-        default=tuple(MEASURES),
-        metavar="empty-round,startup",
-        help="measures to run",
-    )
+    parser.add_argument("--only", type=_some_of(MEASURES), metavar="empty-round,startup", help="measures to run")
     parser.add_argument("--list", action=_List, nargs=0, help="print the names of all measures and exit")
     parser.add_argument("--smoke", action="store_true", default=False, help="small sizes, no peers")
     parser.add_argument("--keep", action="store_true", default=False, help="keep other results in the result file")
@@ -217,6 +238,9 @@ def _parser() -> argparse.ArgumentParser:
         type=_some_of(dict.fromkeys(placement.RELEASES)),
         metavar="20a10a60,4b6c906c",
         help="releases to compare with (placement), of which the first sets the goal; default 20a10a60",
+    )
+    parser.add_argument(
+        "--against", metavar="REV", help=f"commit to compare with, instead of the peers ({', '.join(against.MEASURES)})"
     )
     kinds = {field.name: field for field in fields(Settings)}
     for name, (kind, example, text) in _OPTIONS.items():
@@ -296,12 +320,20 @@ _OPTIONS: dict[str, tuple[Callable[[str], Any], str, str]] = {
     "seed": (int, "N", "seed of the connection resets (large-object, high-latency)"),
     "gateway_job": (_job, "SIZExN", "model size and number of sites (gateway)"),
     "remote_job": (_job, "SIZExN", "model size and number of sites (remote-sites)"),
-    "far_model": (_size, "SIZE", "model size (far-*, deltas-*, release-*, server-memory, stalled-sites)"),
-    "turns": (int, "N", "runs of each side (deltas-*, release-*); 0 for the number that each case has"),
+    "far_model": (
+        _size,
+        "SIZE",
+        "model size (deltas-*, server-memory, stalled-sites); far-*, hospital* and --against scale with it",
+    ),
+    "turns": (int, "N", "runs of each side (deltas-*, --against); 0 for the number that each case has"),
     "buffers": (_size, "SIZE", "largest TCP buffers at all ends (gateway, remote-sites); 0 for Linux's own"),
     "sites": (int, "N", "number of sites (many-sites)"),
     "site_rounds": (int, "N", "rounds (many-sites)"),
-    "idle_seconds": (float, "SECONDS", "duration of the idle phase (many-sites) and of training (far-sites)"),
+    "idle_seconds": (
+        float,
+        "SECONDS",
+        "duration of the idle phase (many-sites) and of training (far-sites; a third in hospital-training)",
+    ),
     "example_seeds": (int, "N", "seeds of each example (traffic)"),
     "crowds": (_grid, "SIZExN,…", "model sizes and numbers of sites (aggregators)"),
     "aggregators": (int, "N", "number of aggregators (aggregators)"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import hashlib
 import importlib.metadata
 import json
 import os
@@ -28,13 +29,17 @@ from peers import START_SECONDS, flower
 from peers.environment import environment, versions
 from processes import MeasureError, await_listener, contained, isolated, start, succeed, tail
 
-GOAL_SHARE = 1.1  # of the time of Flower's faster configuration
+GOAL_SHARE = 0.9  # of the time of Flower's faster configuration
 MOST_DISAGREEMENT = 0.02  # of accuracies: the frameworks round their sums differently, and training amplifies that
+OUR_OPTIONS: dict[str, list[str]] = {"fedjob": [], "fedjob-in-process": ["--debug"]}
 FLOWER_OPTIONS = {"flower": "", "flower-tuned": "client-resources-num-cpus=1"}
 _SHARED = ("torch", "numpy", "mlxtend")  # the same versions in both environments
 _SOURCES = (ROOT / "examples/mnist/net.py", ROOT / "examples/mnist/data.py", ours.SCRIPTS / "telling.py")
 # The first match counts. Ray's commands name those that they start, and a fork has the command of its parent.
-_OUR_ROLES = {"site-": "sites", "fork_server": "fork server", "fedjob.server": "server", "with_fedjob.py": "sites", "bin/fedjob run": "command"}  # fmt: skip
+_OUR_ROLES = {
+    "site-": "sites", "fork_server": "fork server", "fedjob.server": "server", "with_fedjob.py": "sites",
+    "fedjob.local.debug": "sites and server", "bin/fedjob run": "command",
+}  # fmt: skip
 _FLOWER_ROLES = {
     "ray::ClientApp": "sites", "ray::": "Ray", "/ray/": "Ray", "flwr-simulation\n": "server", "flower-super": "SuperLink",
     "bin/flwr run": "command",
@@ -60,24 +65,24 @@ Prepare = Callable[[Path, int, int], Simulator]  # from a folder and the numbers
 
 
 def measure(settings: Settings) -> Figure:
-    """Run the job in fedjob, then twice in Flower. Without Flower among the peers, the goal is not met."""
+    """Run the job twice in fedjob, then twice in Flower. Without Flower among the peers, the goal is not met."""
     venv = install() if "flower" in settings.peers else None
     with tempfile.TemporaryDirectory() as temporary:  # Ray's sockets need a short path
-        simulators: dict[str, Prepare] = {"fedjob": _fedjob}
+        simulators: dict[str, Prepare] = {name: functools.partial(_fedjob, each) for name, each in OUR_OPTIONS.items()}
         if venv:
             simulators |= {n: functools.partial(_flower, venv, each, temporary) for n, each in FLOWER_OPTIONS.items()}
             for name in ("fedjob", "flower"):  # a warm-up compiles the modules and fills the page cache
                 _run(simulators[name], name, replace(settings, simulated_sites=3, simulated_rounds=1))
         runs = {name: _run(prepare, name, settings) for name, prepare in simulators.items()}
-    seconds = {name: run["seconds"] for name, run in runs.items()}
-    own = seconds.pop("fedjob")
+    if len({runs[name]["model_sha256"] for name in OUR_OPTIONS}) > 1:
+        raise MeasureError("the job has trained another model with --debug than without it")
     return Figure(
         title=f"MNIST, {settings.simulated_sites} simulated sites, {settings.simulated_rounds} rounds",
-        value=own,
+        value=runs["fedjob"]["seconds"],
         unit="s",
         goal=f"≤ {GOAL_SHARE:g} × Flower, also tuned; accuracies within {MOST_DISAGREEMENT:g}",
         met=meets_goal(runs),
-        peers=seconds,
+        peers={name: run["seconds"] for name, run in runs.items() if name in FLOWER_OPTIONS},
         detail={
             "sites": settings.simulated_sites,
             "rounds": settings.simulated_rounds,
@@ -90,7 +95,7 @@ def measure(settings: Settings) -> Figure:
 def meets_goal(runs: dict[str, dict[str, Any]]) -> bool:
     """Whether fedjob is fast enough against each run of Flower, and all final models are equally accurate."""
     accuracies = [run["accuracy"] for run in runs.values()]
-    peers = [run["seconds"] for name, run in runs.items() if name != "fedjob"]
+    peers = [run["seconds"] for name, run in runs.items() if name in FLOWER_OPTIONS]
     agree = max(accuracies) - min(accuracies) <= MOST_DISAGREEMENT
     return agree and runs["fedjob"]["seconds"] <= GOAL_SHARE * min(peers, default=0.0)
 
@@ -101,12 +106,14 @@ def install() -> Path:
     return environment("flwr", flower.VERSION, *same, unbound=("certifi",), extra="simulation")
 
 
-def _fedjob(folder: Path, sites: int, rounds: int) -> Simulator:
-    spec = {"workflow": {"type": "FedAvg", "rounds": rounds}, "trainer": {"command": ["python", "with_fedjob.py"]}}
+def _fedjob(options: list[str], folder: Path, sites: int, rounds: int) -> Simulator:
+    # Flower runs no final evaluation, and the script would train in it as in a further round.
+    workflow = {"type": "FedAvg", "rounds": rounds, "options": {"evaluate": False}}
+    spec = {"workflow": workflow, "trainer": {"command": ["python", "with_fedjob.py"]}}
     job = {"apiVersion": "fedjob.dev/v1alpha1", "kind": "FederatedJob", "metadata": {"name": ours.NAME}, "spec": spec}
     (folder / "app/job.json").write_text(json.dumps(job), encoding="utf-8")
     command: list[str | Path] = [ours.COMMAND, "run", "job.json", "--sites", str(sites), "--runs", folder / "runs"]
-    return Simulator(command, folder / f"runs/{ours.NAME}-01/model.safetensors", _OUR_ROLES)
+    return Simulator([*command, *options], folder / f"runs/{ours.NAME}-01/model.safetensors", _OUR_ROLES)
 
 
 def _flower(venv: Path, options: str, temporary: str, folder: Path, sites: int, rounds: int) -> Simulator:
@@ -173,6 +180,7 @@ def _run(prepare: Prepare, name: str, settings: Settings) -> dict[str, Any]:
         "dataset_loads": len(seen.of("loaded")),
         "sampling": {"memory_samples": footprint.samples, "cpu_seconds": round(footprint.cost_seconds, 2)},
         "accuracy": _accuracy(simulator.model, app),
+        "model_sha256": hashlib.sha256(simulator.model.read_bytes()).hexdigest(),
     }
 
 

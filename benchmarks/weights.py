@@ -27,6 +27,7 @@ _BLOCK_VALUES = 1 << 16
 def write_weights(folder: Path, kind: str, work: Work) -> None:
     """Write the initial model, and the files that job/replay.py reads. Raises MeasureError.
 
+    A file has the change of a round if the sites train, and the weights after the round otherwise.
     A large model repeats the weights. That gains nothing, since each chunk is coded alone.
     """
     dtype = np.dtype(ml_dtypes.bfloat16 if kind == BFLOAT16 else np.float32)
@@ -39,7 +40,9 @@ def write_weights(folder: Path, kind: str, work: Work) -> None:
         after = _load(kind, number + 1, count)
         for site in range(1, work.clients + 1):
             excess = 2 * site / (work.clients + 1) - 1  # the sites' updates differ, and their mean is `after`
-            update = (after + excess * (after - before)).astype(dtype)
+            change = after - before
+            replayed = (1 + excess) * change if work.pause_seconds else after + excess * change
+            update = replayed.astype(dtype)
             np.save(folder / f"site-{site:02d}-{number}.npy", update.view(f"u{dtype.itemsize}"))
         before = after
 

@@ -1,6 +1,8 @@
-"""Client that returns prepared weights, repeated to fill the model. Usage: replay.py FOLDER PAUSE_SECONDS
+"""Client that replays prepared weights, repeated to fill the model. Usage: replay.py FOLDER PAUSE_SECONDS
 
-FOLDER has SITE-N.npy: the bits of the weights that a site returns in round N.
+FOLDER has SITE-N.npy, with the bits of a site's values for round N. With a pause, they are a change, which the site adds
+to the model that it has received, in that model's dtype. Without one, they are the weights to return, since the
+arithmetic would count as part of the exchange.
 """
 
 import hashlib
@@ -16,14 +18,27 @@ from telling import mark, wait_for_go
 import fedjob
 
 
-def fill(params, weights):
+def pair_up(params, bits):
+    """Yield consecutive slices of the model, each with as many of the prepared values."""
     at = 0
     for name in sorted(params):
-        rest = params[name].view(weights.dtype)
+        rest = params[name]
         while rest.size:
-            piece = weights[at : at + rest.size]
-            rest[: piece.size] = piece
-            rest, at = rest[piece.size :], (at + piece.size) % weights.size
+            piece = bits[at : at + rest.size].view(rest.dtype)
+            yield rest[: piece.size], piece
+            rest, at = rest[piece.size :], (at + piece.size) % bits.size
+
+
+def fill(params, bits):
+    for weights, prepared in pair_up(params, bits):
+        weights[:] = prepared
+
+
+def train(params, bits, seconds):
+    until = time.monotonic() + seconds
+    for weights, change in pair_up(params, bits):
+        weights += change
+    time.sleep(max(until - time.monotonic(), 0.0))
 
 
 def report_last_model(params, site, number):
@@ -47,8 +62,11 @@ with fedjob.init():
         path = Path(sys.argv[1], f"{site}-{number}.npy")
         if not path.exists():
             report_last_model(params, site, number)
-        time.sleep(float(sys.argv[2]))
-        fill(params, np.load(path, mmap_mode="r"))
+        bits = np.load(path, mmap_mode="r")
+        if pause_seconds := float(sys.argv[2]):
+            train(params, bits, pause_seconds)
+        else:
+            fill(params, bits)
         mark("sending", site, number)
         if not (receipt := fedjob.send(fedjob.FLModel(params=params, meta={"num_examples": 1}))):
             raise SystemExit(f"the server rejected the update: {receipt.reason}: {receipt.message}")

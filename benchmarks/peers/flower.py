@@ -16,7 +16,7 @@ from peers import START_SECONDS, PeerRun, Work, await_rounds, carried, network
 from peers.certificates import FAR_ADDRESS, issue
 from peers.environment import environment, versions
 
-VERSION = "1.42.0"
+VERSION = "1.47.0"
 POLL_SECONDS = 3.0
 APP = Path(__file__).parent / "flower_app"
 # The first match counts, and the command of a SuperNode names its SuperLink.
@@ -30,8 +30,8 @@ def install() -> Path:
     return environment("flwr", VERSION, unbound=("certifi",))
 
 
-def run(folder: Path, work: Work) -> PeerRun:
-    """Run one job. Raises MeasureError."""
+def run(folder: Path, work: Work, *, library: str = "torch") -> PeerRun:
+    """Run one job. library: of the clients' tensors, "torch" or "numpy". Raises MeasureError."""
     venv = install()
     app = shutil.copytree(APP, emptied(folder) / "app")
     # The ServerApp uses the same port as the SuperNodes, so only an address tells them apart.
@@ -39,6 +39,7 @@ def run(folder: Path, work: Work) -> PeerRun:
     with far as link, contained(), marks(folder) as seen, watched(_role) as usage:
         env = {**QUIET, "FLWR_HOME": str(folder), "HOME": str(folder), VARIABLE: str(seen.path)}
         env["BENCH_PAUSE"] = str(work.pause_seconds)
+        env["BENCH_LIBRARY"] = library
         deployed = time.monotonic()
         server = _deploy(venv / "bin", folder, env, work.clients, far=link is not None)
         began = time.monotonic()

@@ -25,6 +25,8 @@ _ROLES = {
     "client_train": "client parent",
     "worker_process": "client job",
 }
+# From its guide "Communication Configuration". After the default of 5 s, it resends chunks that still wait for the link.
+_RETRY_WAIT = {"NVFLARE_STREAMING_RETRY_WAIT": "600"}
 JOB = Path(__file__).parent / "nvflare_job"
 
 
@@ -51,6 +53,8 @@ def run(folder: Path, work: Work, *, advice: str = "") -> PeerRun:
             "BENCH_PAUSE": str(work.pause_seconds),
             VARIABLE: str(seen.path),
         }
+        if advice == "latency":
+            env |= _RETRY_WAIT
         began = time.monotonic()
         arguments = map(str, (work.clients, work.rounds, work.tensors, work.values, advice))
         submit: list[str | Path] = [venv / "bin/python", "submit.py", *arguments]

@@ -19,9 +19,10 @@ while flare.is_running():
     if model is None:
         break
     mark("received", flare.get_site_name(), model.current_round)
-    time.sleep(float(os.environ["BENCH_PAUSE"]))
+    until = time.monotonic() + float(os.environ["BENCH_PAUSE"])
     if len(model.params) > 1:
         change = random.random()
         for tensor in model.params.values():
             tensor += change
+    time.sleep(max(until - time.monotonic(), 0.0))
     flare.send(flare.FLModel(params=model.params, meta={"NUM_STEPS_CURRENT_ROUND": 1}))

@@ -4,6 +4,7 @@ Usage: submit.py CLIENTS ROUNDS TENSORS VALUES ADVICE. One tensor is a numpy arr
 """
 
 import sys
+import time
 from pathlib import Path
 
 import numpy as np
@@ -14,6 +15,8 @@ LOGIN_SECONDS, RESULT_SECONDS = 120.0, 3600.0
 MEMORY_ADVICE = {"enable_tensor_disk_offload": True, "server_memory_gc_rounds": 5, "client_memory_gc_rounds": 1}
 # From its guide "FLARE Tensor Downloader". Each chunk costs a round trip, and the default is 2 MiB.
 LATENCY_ADVICE = {"tensor_download_chunk_size": 128 << 20}
+# From its guide on timeouts. By default, an idle client asks for a task every 2 s.
+POLLING_ADVICE = {"server": {"task_request_interval": 0.1}}
 
 
 def small(clients: int, rounds: int, values: int):
@@ -40,7 +43,7 @@ def large(clients: int, rounds: int, tensors: int, values: int, advice: str):
         **(MEMORY_ADVICE if advice == "memory" else {}),
     )
     if advice == "latency":
-        recipe.add_server_config(LATENCY_ADVICE)
+        recipe.add_server_config(LATENCY_ADVICE | POLLING_ADVICE)
         recipe.add_client_config(LATENCY_ADVICE)
     return recipe
 
@@ -51,6 +54,9 @@ if __name__ == "__main__":
     deployment = PocEnv(num_clients=clients, extra={"login_timeout": LOGIN_SECONDS})
     try:
         run = recipe.execute(deployment)
+        if sys.argv[5] == "latency":
+            # The console's requests would queue behind the models, and one late reply ends the deployment.
+            time.sleep(RESULT_SECONDS)
         print("result", run.get_result(timeout=RESULT_SECONDS), flush=True)
     finally:
         deployment.stop()

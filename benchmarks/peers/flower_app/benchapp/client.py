@@ -4,7 +4,7 @@ import os
 import random
 import time
 
-from flwr.app import ArrayRecord, Context, Message, MetricRecord, RecordDict
+from flwr.app import Array, ArrayRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 
 from benchapp.marks import mark
@@ -21,17 +21,22 @@ def train(message: Message, context: Context) -> Message:
     else:
         arrays.to_numpy_ndarrays()  # as a training script would
         mark("received", context.node_id, number)
-    time.sleep(float(os.environ["BENCH_PAUSE"]))
     metrics = MetricRecord({"num-examples": 1})
     return Message(content=RecordDict({"arrays": arrays, "metrics": metrics}), reply_to=message)
 
 
 def changed(arrays: ArrayRecord, context: Context, number: int) -> ArrayRecord:
-    import torch  # noqa: F401 - Flower converts to PyTorch only if it is imported
+    uses_torch = os.environ["BENCH_LIBRARY"] == "torch"
+    if uses_torch:
+        import torch  # noqa: F401 - Flower converts to PyTorch only if it is imported
 
-    model = arrays.to_torch_state_dict()
+        model = arrays.to_torch_state_dict()
+    else:
+        model = {name: array.numpy() for name, array in arrays.items()}
     mark("received", context.node_id, number)
+    until = time.monotonic() + float(os.environ["BENCH_PAUSE"])
     change = random.random()
     for tensor in model.values():
         tensor += change
-    return ArrayRecord(model)
+    time.sleep(max(until - time.monotonic(), 0.0))
+    return ArrayRecord(model if uses_torch else {name: Array(tensor) for name, tensor in model.items()})
