@@ -129,6 +129,7 @@ def test_the_rows_of_a_person_stay_at_one_site_and_on_one_side():
     assert sorted(patient for part in parts for patient in part) == list(range(20))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("template", ["huggingface", "statistics"])
 def test_other_templates_divide_their_tables(template):
     def list_texts():

@@ -85,6 +85,7 @@ def await_rejection(operator):
     return why
 
 
+@pytest.mark.nightly
 def test_a_hub_waits_with_the_crds_of_0_4_and_works_once_it_has_its_own(own_plane, start, tmp_path):
     admin = own_plane.user(ADMIN)
     apply_crds(admin, releases.unpack(releases.V0_4, tmp_path / "0.4"))

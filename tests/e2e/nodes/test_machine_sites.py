@@ -57,6 +57,22 @@ def test_a_masked_job_on_podman_and_slurm_gives_the_bytes_of_a_local_run(consort
         assert job.model() == expected
 
 
+@pytest.mark.nightly
+def test_overlap_gives_the_bytes_of_a_local_run_although_processes_are_killed(consortium, podman, slurm, tmp_path):
+    sites = dict.fromkeys((IN_CLUSTER, PODMAN, SLURM))
+    workflow = {"rounds": 12, "options": {"overlap": True}}
+    trainer = {"env": [{"name": "ROUND_SECONDS", "value": "1"}]}
+    document = describe_job("ahead", IMAGE, STEADY, sites, workflow=workflow, trainer=trainer, privacy=MASKS)
+    expected = train_locally(document, tmp_path)
+    with consortium.submit(document) as job:
+        job.round_reached(2)
+        job.strike(names.CLIENT, IN_CLUSTER)
+        job.round_reached(5)
+        job.strike(names.SERVER)
+        job.complete()
+        assert job.model() == expected
+
+
 _SCORES = f"""
 import numpy as np
 import fedjob
@@ -161,7 +177,8 @@ def _asks_all_sites(job):
     return {site.get("reason") for site in job.raw.get("status", {}).get("sites", ())} == {"NeedsApproval"}
 
 
-@pytest.mark.parametrize("command", ["submit", pytest.param("kubectl", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("command", ["submit", "kubectl"])
 def test_a_study_of_two_steps_takes_one_approval_at_each_kind_of_site(consortium, podman, slurm, tmp_path, command):
     sites = [IN_CLUSTER, PODMAN, SLURM]
     name = f"steps-{command}"

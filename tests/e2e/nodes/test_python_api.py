@@ -52,7 +52,8 @@ def run_in_jupyter(notebook):
     return "".join(output.get("text", "") for output in outputs)
 
 
-@pytest.mark.parametrize("run", [run_as_script, pytest.param(run_in_jupyter, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("run", [run_as_script, run_in_jupyter])
 def test_the_notebook_shows_progress_and_loads_the_bytes_of_a_local_run(project, cluster, run):
     printed = run(project / "cluster.ipynb")
     assert "Complete  round 5/5" in printed

@@ -122,7 +122,8 @@ def test_a_failed_job_continues_to_the_bytes_of_a_local_run(
     fedjob("cancel", name, "--yes")
 
 
-@pytest.mark.parametrize(("step", "expected"), [("correct", 6), pytest.param("accept", 5.5, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize(("step", "expected"), [("correct", 6), ("accept", 5.5)])
 def test_a_defect_fails_a_job_until_it_is_corrected_or_accepted(cluster, hub, tmp_path, step, expected):
     name = f"defect-{step}"
     fedjob = partial(run_command, cluster, tmp_path)

@@ -137,7 +137,7 @@ class Network:
         line = self.dial(source)
         try:
             return Connection(context.wrap_socket(line, server_hostname=name))
-        except (ssl.SSLEOFError, ConnectionResetError) as error:
+        except (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError) as error:
             raise RefusedError(name) from error
         finally:
             line.close()  # wrap_socket has detached it, unless it failed

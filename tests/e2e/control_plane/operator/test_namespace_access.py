@@ -95,6 +95,7 @@ def completes(job: Any, kubelet: Any, site: Any, until: Any) -> None:
     job.wait("Complete", "True", "RoundsCompleted")
 
 
+@pytest.mark.nightly
 def test_a_namespace_without_the_role_does_not_block_others_and_joins_once_granted(
     admin: Any, start: Any, submit: Any, kubelet: Any, hospital: Any, until: Any
 ) -> None:

@@ -878,6 +878,7 @@ def await_site(job: TheJob, **wanted: str) -> Any:
     return until(f"a site with {wanted}", find)
 
 
+@pytest.mark.nightly
 def test_a_site_of_0_4_is_rejected_and_connects_with_the_same_code_once_it_has_0_5(
     hub: Hub, site: Site, admin: Kube, namespace: str, tmp_path: Path
 ) -> None:

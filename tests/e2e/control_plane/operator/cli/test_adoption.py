@@ -114,6 +114,7 @@ def test_a_job_that_is_created_again_waits_and_then_adopts_its_volume_or_starts_
     until("a server, as the claim of a deleted job holds up no other", has_own_jobs)
 
 
+@pytest.mark.nightly
 def test_a_backup_brings_back_a_running_job_with_the_files_of_its_volume(
     plane, admin, start_operator, submit, kubelet, fedjob, node, namespace, tmp_path
 ):

@@ -59,6 +59,7 @@ def await_deletion(kubelet, claim):
     until("the claim to go", lambda: kubelet.bury() or not kubelet.kube.get(VOLUME_CLAIM, kubelet.namespace, claim))
 
 
+@pytest.mark.nightly
 def test_the_result_of_an_earlier_releases_job_outlives_its_deletion_without_an_operator(
     plane, admin, start_operator, submit, kubelet, scientist, fedjob, fill, namespace, tmp_path
 ):
