@@ -60,5 +60,5 @@ def test_the_page_of_environment_variables_has_exactly_those_of_the_source():
     def variables(paths):
         return {name for path in paths for name in re.findall(r"\bFEDJOB_[A-Z0-9_]+", path.read_text("utf-8"))}
 
-    sources = [*SOURCES, *ROOT.glob("charts/*/templates/*.*"), *ROOT.glob("images/*/Containerfile")]
+    sources = [*SOURCES, *ROOT.glob("charts/*/templates/*.*"), *ROOT.glob("images/**/Containerfile")]
     assert variables(sources) == variables([FOLDER / "environment.md"])

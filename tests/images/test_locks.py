@@ -121,7 +121,7 @@ def test_no_second_index_is_asked_for_a_name() -> None:
     assert [path for path in PLACES if "extra-index-url" in path.read_text(errors="replace")] == []
 
 
-@pytest.mark.parametrize("path", sorted((ROOT / "images").glob("*/Containerfile")), ids=lambda path: path.parent.name)
+@pytest.mark.parametrize("path", sorted((ROOT / "images").rglob("Containerfile")), ids=lambda path: path.parent.name)
 def test_an_image_takes_only_files_whose_hash_is_known(path: Path) -> None:
     found = _installs(path.read_text())
     assert found

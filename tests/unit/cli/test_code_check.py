@@ -122,4 +122,4 @@ def test_the_packages_are_those_of_the_locks():
     modules = {"grpcio": "grpc", "protobuf": "google", "python-dateutil": "dateutil", "pyyaml": "yaml"}
     locked = {modules.get(name, name.replace("-", "_")) for name in re.findall(r"^([\w-]+)==", locks, re.M)}
     assert locked | {"fedjob", "functorch", "pip", "torchgen"} == default_image.PACKAGES
-    assert "python:{}.{}-".format(*default_image.PYTHON) in (folder / "Containerfile").read_text()
+    assert "python:{}.{}-".format(*default_image.PYTHON) in (folder.parent / "Containerfile").read_text()

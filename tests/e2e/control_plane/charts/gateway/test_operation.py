@@ -17,7 +17,7 @@ from harness.kubernetes.helm import ROOT, Helm
 from harness.kubernetes.kube import until
 
 ENROLMENT = f"enrol.{DOMAIN}"
-[STOP] = re.findall(r"^STOPSIGNAL (\w+)$", (ROOT / "images" / "gateway" / "Containerfile").read_text(), re.M)
+[STOP] = re.findall(r"^STOPSIGNAL (\w+)$", (ROOT / "images" / "Containerfile").read_text(), re.M)
 
 
 def test_sites_reach_the_leader_and_follow_it(network: Network) -> None:
