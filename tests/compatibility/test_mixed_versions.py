@@ -69,8 +69,8 @@ def test_a_site_that_lacks_disclosure_checks_is_rejected(job_file, run_mixed):
         run_mixed(job_file, "today", "a")
 
 
+@pytest.mark.nightly
 @pytest.mark.rotate(2)
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("other_sites", OTHER_SITES)
 @pytest.mark.parametrize("server", SERVERS)
 def test_sites_of_both_versions_add_the_noise_that_the_server_reports(server, other_sites, run_mixed):

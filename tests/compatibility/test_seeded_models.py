@@ -79,7 +79,7 @@ def digest_cases(source, cases):
     return found["digests"]
 
 
-@pytest.mark.integration
+@pytest.mark.nightly
 def test_fedavg_sends_and_publishes_the_models_of_the_release(release):
     cases = "FedAvg-1 FedAvg-2 FedAvg-3-Diff"
     assert digest_cases(releases.ROOT, cases) == digest_cases(release, cases)

@@ -41,6 +41,7 @@ def folder(tmp_path):
     return tmp_path
 
 
+@pytest.mark.nightly
 def test_a_started_run_resumes_and_exports_with_the_files_that_it_began_with(release, folder):
     releases.begin(release, folder, "job.json")
     began_with = jobfile.load(folder / releases.RUN / "job.yaml").spec.model.base

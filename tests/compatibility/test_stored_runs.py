@@ -156,8 +156,7 @@ def resume_beside_an_undisturbed_run(job, stored):
     return stored / RUN, undisturbed / RUN
 
 
-@pytest.mark.sample(1)
-@pytest.mark.integration
+@pytest.mark.nightly
 @pytest.mark.parametrize("release", having(CHECKPOINTS["custom.yaml"]))
 def test_a_stored_custom_workflow_resumes_with_its_whole_state(release, tmp_path):
     stored = extract(FOLDER / release / CHECKPOINTS["custom.yaml"], tmp_path / "stored")
@@ -168,8 +167,7 @@ def test_a_stored_custom_workflow_resumes_with_its_whole_state(release, tmp_path
     assert trained(release, stored, "a") == list("01223" if repeats_open_round else "0123")
 
 
-@pytest.mark.sample(1)
-@pytest.mark.integration
+@pytest.mark.nightly
 @pytest.mark.parametrize("release", having(CHECKPOINTS["statistics.yaml"]))
 def test_stored_statistics_resume_to_the_figures_of_an_undisturbed_run(release, tmp_path):
     stored = extract(FOLDER / release / CHECKPOINTS["statistics.yaml"], tmp_path / "stored")

@@ -35,9 +35,8 @@ def test_sklearn_learns_from_tables_of_two_classes_that_differ_in_their_order_of
     assert "100 rows from" in (folder / "logs" / "site-2.log").read_text()
 
 
-@pytest.mark.parametrize(
-    "sites", [pytest.param(2, marks=pytest.mark.integration), pytest.param(256, marks=pytest.mark.full)]
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize("sites", [2, pytest.param(256, marks=pytest.mark.full)])
 @pytest.mark.timeout(1800)
 def test_statistics_cover_all_rows(tmp_path, sites):
     found = json.loads((run("statistics", tmp_path, "--sites", str(sites)) / "statistics.json").read_text())

@@ -209,6 +209,7 @@ def test_a_job_that_the_operator_has_failed_asks_again_whom_it_has_left_out(host
     assert read_values(hosted.folder / "model.safetensors")["w"].tolist() == [5 if release == "this" else 6]
 
 
+@pytest.mark.nightly
 def test_a_job_continues_exactly_once_a_lost_state_is_restored(new_job, tmp_path) -> None:
     script = SCRIPT.replace('params={"w": w}))', 'params={"w": w + (model.keep or {"w": 0})["w"]}, keep={"w": w}))')
     job = new_job(script, [{"name": name, "data": "ct"} for name in "ac"], workflow={"rounds": 2})

@@ -99,6 +99,7 @@ def finish(task, add=1, **fields):
     (task / "result.json").write_text(json.dumps({"id": task.name, "num_examples": 1, **fields}))
 
 
+@pytest.mark.nightly
 def test_the_example_has_the_same_bytes_if_r_is_killed_once(new_job):
     need_r()
     job = new_job("", evaluates_by_default=True, **yaml.safe_load((EXAMPLE / "job.yaml").read_text())["spec"])

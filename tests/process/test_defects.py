@@ -59,6 +59,7 @@ def test_a_corrected_job_resumes_without_the_wrong_update(new_job, options, spec
     np.testing.assert_allclose(load(job.run("--resume", *options).model)["w"], 3)
 
 
+@pytest.mark.nightly
 def test_an_accepted_defect_is_in_the_report_and_a_policy_keeps_its_words(new_job):
     job = broken_job(new_job)
     (job / "site.yaml").write_text(json.dumps({"rules": [checking("true")]}))

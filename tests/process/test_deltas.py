@@ -128,8 +128,8 @@ def run(new_job):
     return run
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("latency", [0.02, pytest.param(0, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("latency", [0.02, 0])
 def test_deltas_save_bytes_and_no_lost_or_damaged_base_changes_the_model(run, latency):
     hooks = f"""
 LINE = ({latency},)

@@ -22,8 +22,7 @@ while fedjob.is_running():
 """
 
 
-@pytest.mark.sample(1)
-@pytest.mark.integration
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("spec", "options"),
     [

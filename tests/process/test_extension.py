@@ -53,6 +53,7 @@ def train_centrally():
     return w, losses
 
 
+@pytest.mark.nightly
 def test_the_rule_trains_and_the_tracker_gets_each_value_once(fedjob, tmp_path):
     assert "warning" not in fedjob("validate") + fedjob("run")
     assert "0 of them new" in fedjob("track", "runs/extension-01", "--tracker", "sqlite=extension.db")

@@ -65,14 +65,8 @@ def test_scores_and_absences_are_shown_apart_from_the_training_sites(new_job: Ca
     assert run.external == external
 
 
-@pytest.mark.parametrize(
-    ("marked", "flags"),
-    [
-        (True, ()),
-        pytest.param(False, (), marks=pytest.mark.nightly),
-        pytest.param(True, ("--debug",), marks=pytest.mark.nightly),
-    ],
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize(("marked", "flags"), [(True, ()), (False, ()), (True, ("--debug",))])
 def test_a_job_of_0_rounds_fails_without_scores_and_publishes_the_file_that_it_has_scored(
     new_job: Callable[..., Job], tmp_path: Path, marked: bool, flags: tuple[str, ...]
 ) -> None:

@@ -57,6 +57,7 @@ def test_the_metrics_are_those_of_the_final_model(complete, kind, spec):
     assert "no score" not in run.status["message"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("kind", "spec"), JOBS)
 def test_a_script_that_counts_its_rounds_leaves_the_final_model_without_a_score(complete, kind, spec):
     run = complete(FIXED_LOOP, kind, **spec)
@@ -67,6 +68,7 @@ def test_a_script_that_counts_its_rounds_leaves_the_final_model_without_a_score(
     assert CompleteRun(run.folder).missing_sites == ()
 
 
+@pytest.mark.nightly
 def test_a_job_without_the_evaluation_has_only_the_metrics_of_its_rounds(complete):
     run = complete(OPEN_LOOP, options={"evaluate": False})
     assert run.status["message"].endswith("the final model has no score")

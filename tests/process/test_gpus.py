@@ -46,6 +46,7 @@ def test_each_site_sees_the_gpu_that_it_requests(new_job, options, second):
     assert not run.status["warnings"]
 
 
+@pytest.mark.nightly
 def test_the_initial_model_is_made_without_a_gpu(new_job):
     job = write(new_job, "", ["a"], model={"initial": {"object": "initial:make"}})
     check = "assert os.environ['CUDA_VISIBLE_DEVICES'] == '-1'"
@@ -60,6 +61,7 @@ def test_a_build_for_the_cpu_does_not_train_with_a_requested_gpu(new_job):
     assert not (job / "seen").exists()
 
 
+@pytest.mark.nightly
 def test_a_pytorch_that_cannot_use_a_working_driver_does_not_train(new_job):
     job = write(new_job, "import torch", ["a"], trainer=TRAINER | REQUEST, failurePolicy={"siteRestarts": 0})
     job.run(code=1)

@@ -30,7 +30,7 @@ def swapped_job(new_job):
     return job
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize("options", [(), ("--per-task",)])
 def test_the_job_fails_until_the_file_is_corrected(new_job, options):
     job = swapped_job(new_job)

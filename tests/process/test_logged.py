@@ -31,6 +31,7 @@ def joined(server, site="a", **options):
     return Client(MODEL, config_file=str(server.run.keys / f"{site}.json"), **options)
 
 
+@pytest.mark.nightly
 def test_values_arrive_once_and_in_order_although_the_server_is_killed_twice(host, until, monkeypatch):
     # On a busy machine, the server restarts more slowly than an ending script waits for it.
     for module in (control_stream, log_sender):

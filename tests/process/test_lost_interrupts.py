@@ -59,7 +59,7 @@ except KeyboardInterrupt:
 }
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("start", "place"),
     [

@@ -79,6 +79,7 @@ def test_a_site_trains_while_its_update_waits_and_kills_change_no_byte(new_job, 
     assert not run.status["warnings"]
 
 
+@pytest.mark.nightly
 def test_training_after_a_rejected_update_is_dropped_with_its_state(new_job):
     job = new_job(SCRIPT, "abc", workflow=overlapping(quorum=2, maxExamples=10))
     (job / "boast-1").touch()

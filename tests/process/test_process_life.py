@@ -222,6 +222,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_each_site_works_in_a_folder_of_its_own_with_what_lies_beside_the_job_file(new_job: Callable[..., Job]) -> None:
     job = new_job("", "ab", workflow={"rounds": 1})
     (job / "train.py").write_text(FOLDERS)

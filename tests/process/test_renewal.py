@@ -200,6 +200,7 @@ def test_certificates_and_authority_are_renewed_while_answers_are_on_their_way(
         assert "interrupted" not in run.log(site)
 
 
+@pytest.mark.nightly
 def test_certificates_and_authority_are_renewed_between_kills_and_cuts(
     federate: Callable[..., tuple[Hosted, Federation]], undisturbed: Started, until: Callable[..., Any]
 ) -> None:

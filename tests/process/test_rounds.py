@@ -58,6 +58,7 @@ def refusing(shared_job: Callable[..., Job]) -> Started:
     return shared_job(SCRIPT, "ab", workflow={"rounds": 7, "quorum": 1}).run()
 
 
+@pytest.mark.nightly
 def test_the_script_is_told_by_name_why_its_update_does_not_count(refusing: Started) -> None:
     receipts = refusing.job.seen("receipts-b")
     assert [reason for _, reason, _ in receipts] == [*REASONS, ""]
@@ -317,6 +318,7 @@ def test_a_server_that_is_told_to_stop_takes_its_round_up_again(host: Callable[.
     assert run.missing(1) == {}
 
 
+@pytest.mark.nightly
 def test_without_any_initial_model_the_job_fails_by_name(host: Callable[..., Hosted]) -> None:
     run = host("a", workflow={"rounds": 1})
     a = run.puppet("a")
@@ -344,7 +346,7 @@ def test_an_initial_model_without_tensors_fails_the_job_by_name(
     assert run.status["reason"] == "EmptyModel"
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize("initial", [{"path": "start.safetensors"}, {"object": "train:Start.state"}])
 def test_the_job_may_name_the_initial_model(
     initial: dict[str, str], host: Callable[..., Hosted], tmp_path: Path

@@ -31,6 +31,7 @@ while fedjob.is_running():
 SERIES = ("--vary", "trainer.env.FOLD=0,1", "--baseline")
 
 
+@pytest.mark.nightly
 def test_an_interrupted_series_continues_and_reports_the_gain_of_each_site(new_job, until):
     job = new_job(SCRIPT, "ab", workflow={"rounds": 2, "options": {"evaluate": True}})
     home = ("--set", f"trainer.env.HOME_OF_TEST={job.folder}")

@@ -166,6 +166,7 @@ def test_the_last_keep_outlives_the_state_of_a_complete_job(host, keeping):
     assert load_file(keeping / "keep.safetensors")["head"].tolist() == [3, 3]
 
 
+@pytest.mark.nightly
 def test_the_last_keep_outlives_a_script_that_crashes_after_its_last_round(host, keeping):
     server = host(["a"], workflow={"rounds": 1})
     client = joined(server)
@@ -282,6 +283,7 @@ def test_a_new_client_counts_on_from_the_rounds_that_the_server_knows(host, keep
     assert record(keeping)["rounds"] == 4
 
 
+@pytest.mark.nightly
 def test_the_termination_message_has_the_text_of_an_exit_beside_the_record(host, keeping, tmp_path):
     server = host(["a"], script=f"{SCRIPT}import sys\nsys.exit('no test data')\n", workflow={"rounds": 1})
     site, file = server.run.processes["a"], tmp_path / "termination"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+import pytest
 
 if TYPE_CHECKING:
     from conftest import Job
@@ -40,6 +41,7 @@ while fedjob.is_running():
 """
 
 
+@pytest.mark.nightly
 def test_law_split_is_centralized_training_with_each_process_killed(
     new_job: Callable[..., Job], until: Callable[..., Any]
 ) -> None:

@@ -59,6 +59,7 @@ def test_a_step_gets_the_pooled_results_and_no_figure_of_a_site(study):
     assert (histogram["counts"], histogram["quantiles"]["0.5"]) == ([], pytest.approx(50, abs=5))  # some are suppressed
 
 
+@pytest.mark.nightly
 def test_an_export_has_the_verified_inputs_and_the_files_of_a_converter(folder):
     run = f"{SERIES}/ages-01"
     scripts = {"adds": "(folder / 'mean.txt').write_text('50')", "fails": "1 / 0", "spoils": "(folder / 'model.safetensors').write_text('')"}  # fmt: skip

@@ -80,6 +80,7 @@ def test_a_script_file_named_like_a_standard_module_is_not_imported(tmp_path: Pa
     assert (done.returncode, done.stdout) == (0, "ran\n"), done.stderr
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(importlib.util.find_spec("torch") is None, reason="torchrun comes with torch")
 def test_a_killed_runner_leaves_no_worker(
     new_job: Callable[..., Any], left_of: Callable[..., dict[int, str]], until: Callable[..., Any]

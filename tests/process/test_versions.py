@@ -92,14 +92,14 @@ def read_model(run_job):
     return read
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize(("server", "other"), [("today", "release"), ("release", "today")])
 @pytest.mark.parametrize("name", JOBS)
 def test_a_job_with_both_versions_makes_the_model_of_the_release(name, server, other, read_model):
     assert read_model(name, server, (other, other, server)) == read_model(name, "release", ("release",) * 3)
 
 
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @pytest.mark.parametrize(("server", "other"), [("today", "release"), ("release", "today")])
 @pytest.mark.parametrize("masks", ["Masks", "None"])
 def test_scores_are_pooled_over_sites_of_both_versions(masks, server, other, run_job):
@@ -108,6 +108,7 @@ def test_scores_are_pooled_over_sites_of_both_versions(masks, server, other, run
     assert [record.metrics["auc"] for record in read_history(run / HISTORY_FILE)] == pytest.approx([8 / 9] * 3)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     "spec", [{}, pytest.param({"server": {"aggregators": 2}}, marks=pytest.mark.nightly)], ids=["direct", "aggregators"]
 )

@@ -427,6 +427,7 @@ def mlflow_server(tmp_path: Path) -> Iterator[str]:
         server.wait()
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(400)
 def test_a_registered_model_gets_a_version_for_each_run(run: Path, tmp_path: Path, mlflow_server: str) -> None:
     os.environ["MLFLOW_TRACKING_URI"] = mlflow_server

@@ -122,6 +122,7 @@ def test_few_thick_slices_get_the_quartile_instead_of_one_scans_spacing(project,
     assert derive_plan(project).configuration.spacing[0] == np.quantile(thicknesses, 0.25)
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(300)
 def test_a_round_warns_of_a_trial_and_rejects_a_model_of_another_plan(project, tmp_path, monkeypatch):
     write_cases(tmp_path / "scans", [1] * 24, 1)

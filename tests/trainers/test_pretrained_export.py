@@ -123,6 +123,7 @@ def read_json(path):
     return json.loads(Path(path).read_text())
 
 
+@pytest.mark.nightly
 def test_an_adapter_with_added_tokens_loads_and_merges(train, tmp_path):
     named = {"name": "org/tiny", "revision": "v1"}
     run = train('grow(); adapt(modules_to_save=["embed_tokens", "lm_head"])', base=named)

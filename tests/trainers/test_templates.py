@@ -28,6 +28,7 @@ def test_it_trains_on_the_accelerator(template, rounds, metric, gradient, tmp_pa
         assert_learned(folder, 1, metric)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("template", ["pytorch", "sklearn"])
 def test_it_does_not_train_in_a_cross_site_evaluation_without_rounds(template, tmp_path):

@@ -157,6 +157,7 @@ def assert_as_in_the_report(runs: Runs, folder: Path) -> None:
     assert found == {key: counted(points) for key, points in wanted.items()}
 
 
+@pytest.mark.sample(1)
 def test_awkward_names_and_values_arrive_once_each(tracker: Tracker, tmp_path: Path) -> None:
     named = [LoggedValue("a", 0, 0, name, index, NOW, "p") for index, name in enumerate(NAMES)]
     odd = [(0, 1.0), (0, 1.0), (0, 1.0), (1, math.nan), (1, math.nan), (2, math.inf), (3, 1e300), (2**63 - 1, 2.0)]
@@ -684,6 +685,7 @@ def test_statistics_that_a_resume_computes_again_get_new_runs(new_job: Callable[
     ] * 2
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("rounds", [0, 2])
 def test_external_results_and_what_the_scores_rest_on_arrive_once(
     tracker: Tracker, tmp_path: Path, rounds: int

@@ -130,6 +130,7 @@ def test_both_parties_may_have_columns_of_the_same_name(example):
     assert done.metrics["auc"] == pytest.approx(example.compare.main(done.folder, example.tables)["vertical"])
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("party", PARTIES)
 def test_unusable_ids_are_rejected(example, party):
     rows = pd.read_csv(path := example.tables / f"{party}.csv")

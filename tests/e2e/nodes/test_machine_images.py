@@ -2,6 +2,8 @@
 
 import subprocess
 
+import pytest
+
 from fedjob_site.engines.archives import read_contents
 from harness.kubernetes.cluster import busybox
 
@@ -21,6 +23,7 @@ def pin(archive):
     return f"{busybox.NAME}@{read_contents(archive).digest}"
 
 
+@pytest.mark.nightly
 @on(CURRENT, "Podman", "Podman from conda-forge", "Apptainer")
 def test_a_digest_keeps_its_image_when_tags_move(site):
     first, second = write_archives(site.host.folder)

@@ -85,10 +85,9 @@ def test_several_external_sites_are_pooled_too():
     study.assert_pooled(pooled.metrics, study.join(map(study.draw, "xy")))
 
 
-@pytest.mark.integration
-@pytest.mark.sample(1)
+@pytest.mark.nightly
 @PRIVACIES
-@pytest.mark.parametrize("steps", [slice(-3, -2), pytest.param(slice(None), marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("steps", [slice(-3, -2), slice(None)])
 @pytest.mark.timeout(900)
 def test_a_kill_of_the_server_changes_no_figure(privacy, steps):
     job = partial(run, study.main, "abcx", FedAvg(rounds=1, options={"evaluate": True}), operating_point=NINETY)

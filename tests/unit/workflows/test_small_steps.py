@@ -125,6 +125,7 @@ def test_a_job_with_the_former_default_rounds_to_nearest(kind, monkeypatch):
     assert count_steps(result, 2.0**-7) == 0
 
 
+@pytest.mark.sample(1)
 @pytest.mark.integration
 @pytest.mark.parametrize("stored", [BF16, np.float32])
 def test_a_killed_server_gives_the_same_bytes(stored):

@@ -17,6 +17,7 @@ def render(helm, chart, console, namespace="fedjob-system"):
     return [each for each in objects if each["metadata"]["name"].endswith("-console")]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(("chart", "model"), [("fedjob", HubConsole), ("fedjob-site", SiteConsole)])
 def test_one_value_installs_a_console_with_only_the_permissions_of_its_pages(
     helm, plane, namespace, tmp_path, chart, model

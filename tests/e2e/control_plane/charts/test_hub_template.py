@@ -68,6 +68,7 @@ def test_every_pod_is_restricted_and_only_what_asks_the_api_server_has_a_token(h
     assert all(account["automountServiceAccountToken"] is False for account in accounts)
 
 
+@pytest.mark.sample(12)
 @pytest.mark.parametrize(
     ("value", "field"),
     [

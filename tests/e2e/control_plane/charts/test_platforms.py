@@ -119,6 +119,7 @@ def test_pods_stay_out_of_an_ambient_mesh_unless_told_otherwise(helm, chart):
     assert find_modes('--set-json=commonLabels={"istio.io/dataplane-mode":"ambient"}') == {"ambient"}
 
 
+@pytest.mark.sample(1)
 @each_chart
 @pytest.mark.usefixtures("monitoring")
 def test_one_value_labels_all_monitors_for_kube_prometheus_stack(installer, namespace, chart):

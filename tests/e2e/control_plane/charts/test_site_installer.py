@@ -13,6 +13,7 @@ from harness.kubernetes.helm import ROOT, Helm, HelmError
 from harness.kubernetes.kube import Kube, until
 
 
+@pytest.mark.nightly
 def test_the_role_admin_and_the_guides_role_install_a_site(
     plane: ControlPlane, admin: Kube, installer: Helm, namespace: str, tmp_path: Path
 ) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from fedjob_operator import names
 from fedjob_operator.names import CLIENT, SERVER, Kind
 
@@ -11,6 +13,7 @@ QUOTA = Kind("ResourceQuota", "", "v1", "resourcequotas")
 TRAINER = {"files": {"train.py": "print()"}, "resources": {"limits": {"nvidia.com/gpu": "1"}}}
 
 
+@pytest.mark.nightly
 def test_a_job_gives_back_the_last_gpu_until_another_job_has_ended(
     admin, namespace, start_operator, submit, kubelet, until
 ):

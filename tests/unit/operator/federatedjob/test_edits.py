@@ -31,6 +31,7 @@ EDITS = [
 ]
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize(("edit", "replaced"), EDITS, ids=[str(edit) for edit, _ in EDITS])
 def test_an_edit_replaces_only_the_processes_that_read_it_and_costs_no_restart(world, edit, replaced):
     key = world.submit(sites=SITES)

@@ -56,6 +56,7 @@ def report_on(world, status, events, last_words=None):
     return site["reason"], site["message"]
 
 
+@pytest.mark.sample(7)
 @pytest.mark.parametrize(("status", "events", "reason", "text"), [
     (CREATING, [event("FailedCreatePodSandBox", 1)], "PodSetupFailed", "of FailedCreatePodSandBox"),
     (CREATING, [event("SomethingNew", 1)], "PodSetupFailed", "of SomethingNew"),

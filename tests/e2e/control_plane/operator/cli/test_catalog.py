@@ -142,6 +142,7 @@ def test_a_hanging_webhook_delays_nothing_and_a_restart_repeats_nothing(admin, s
     wait_for_webhook(admin, namespace, "")
 
 
+@pytest.mark.nightly
 def test_a_team_is_told_of_each_end_once_at_a_host_that_the_hub_allows(
     admin, start_operator, submit, kubelet, namespace, chat
 ):

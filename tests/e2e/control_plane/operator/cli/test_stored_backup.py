@@ -39,6 +39,7 @@ def backup(request, admin, namespace, tmp_path):
     admin.delete(names.SECRET, SYSTEM, names.AUTHORITY_SECRET)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("backup", releases.having(releases.HUB_BACKUP), indirect=True)
 def test_a_stored_backup_brings_back_its_ca_its_sites_and_its_jobs(
     backup, plane, admin, namespace, node, fedjob, start_operator, tmp_path, monkeypatch
