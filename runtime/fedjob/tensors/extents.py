@@ -58,11 +58,9 @@ def extent_of(value: Any) -> Extent | None:
         device, address, item_bytes = "cpu", address_of(value), value.itemsize
         strides = value.strides
     elif is_plain_tensor(value):
-        device, address, item_bytes = (
-            "cpu" if value.is_cpu else str(value.device),
-            value.data_ptr(),
-            value.element_size(),
-        )
+        device = "cpu" if value.is_cpu else str(value.device)
+        address = value.data_ptr()
+        item_bytes = value.element_size()
         strides = tuple([stride * item_bytes for stride in value.stride()])
     else:
         return None

@@ -149,9 +149,8 @@ def _compute_into(data: Block, tree: Tree, spec: TensorSpec, first: int, last: i
 
 def _side_by_side(work: Callable[[int], None], count: int, workers: int) -> None:
     """Call `work(0)` to `work(count - 1)` on several threads, in strides. Raises the first error."""
-    if (
-        workers == 1 or count < 2 * workers or not threading.main_thread().is_alive()
-    ):  # no pool starts while Python exits
+    is_exiting = not threading.main_thread().is_alive()  # no pool starts while Python exits
+    if workers == 1 or count < 2 * workers or is_exiting:
         for i in range(count):
             work(i)
         return
