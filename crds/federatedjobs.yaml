@@ -1083,6 +1083,14 @@ spec:
                       minLength: 1
                       maxLength: 128
                       pattern: ^[A-Za-z0-9][-A-Za-z0-9_.:]*$
+                    query:
+                      description: 'SQL that selects the rows if the data is a database: one SELECT, or for fedjob''s commands the name of a .sql
+                        file beside the job file. FEDJOB_DATA is then a Parquet file with its result. Default: none. Allowed: text without NUL
+                        characters.'
+                      type: string
+                      minLength: 1
+                      maxLength: 32768
+                      pattern: ^[^\x00]*$
                     examples:
                       description: 'Number of records at the site, for privacy.differential. It is public and may be rounded. It is the site''s
                         weight, and sets the sampling rate of the unit Record. Default, for the unit Site: equal weights.'
@@ -1247,6 +1255,8 @@ spec:
                   x-kubernetes-validations:
                   - rule: has(self.data) || !has(self.dataVersion)
                     message: 'dataVersion: must not be set without data'
+                  - rule: has(self.data) || !has(self.query)
+                    message: 'data: must name the site''s database, as the site has a query'
                   - rule: '!self.?evaluateOnly.orValue(false) || !self.required && !has(self.examples)'
                     message: 'required, examples: must not be set with evaluateOnly, because the site takes part in no round'
                 x-kubernetes-list-type: map
@@ -3586,11 +3596,11 @@ spec:
         - rule: '!(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c,
             c.type == ''Failed'' && c.status == ''True'' || c.type == ''Admitted'' && c.reason in [''Suspended'', ''Resuming'']))) || self.spec.sites
             == oldSelf.spec.sites || [self.spec.sites.map(s, [dyn(s.?name), dyn(s.?required.orValue(false)), dyn(s.?evaluateOnly.orValue(false)),
-            dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})),
+            dyn(s.?data), dyn(s.?dataVersion), dyn(s.?query), dyn(s.?examples), dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})),
             dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])] == [oldSelf.spec.sites.map(s, [dyn(s.?name),
-            dyn(s.?required.orValue(false)), dyn(s.?evaluateOnly.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?examples), dyn(s.?args.orValue([])),
-            dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})), dyn(s.?gpuType), dyn(s.?token),
-            dyn(has(s.resources))])]'
+            dyn(s.?required.orValue(false)), dyn(s.?evaluateOnly.orValue(false)), dyn(s.?data), dyn(s.?dataVersion), dyn(s.?query), dyn(s.?examples),
+            dyn(s.?args.orValue([])), dyn(s.?env.orValue([])), dyn(s.?resources.?limits.orValue({})), dyn(s.?resources.?requests.orValue({})),
+            dyn(s.?gpuType), dyn(s.?token), dyn(has(s.resources))])]'
           message: 'spec: the job has ended and cannot run again; create a job with another name, whose model.initial.fromJob may name this one.
             Its study, workflow, trainer, sites, model, privacy, accept, scheduling and server (except server.storage.size) are fixed'
         - rule: 'self.spec == oldSelf.spec || !(has(oldSelf.status) && has(oldSelf.status.completionTime) && !(has(oldSelf.status) && has(oldSelf.status.conditions)

@@ -66,8 +66,9 @@ spec:
                       type: string
                       maxLength: 2000
                     schema:
-                      description: 'Frictionless Table Schema, as JSON text. Default: none. Allowed: the text of a schema.json, such as a block
-                        after `schema: |`.'
+                      description: 'Frictionless Table Schema, as JSON text. For a database, a Data Package with the schemas of its tables, as
+                        `fedjob data schema URL` prints it. Default: none. Allowed: the text of a schema.json, such as a block after `schema:
+                        |`.'
                       type: string
                       maxLength: 65536
                     version:

@@ -1544,6 +1544,12 @@ spec:
                 minLength: 1
                 maxLength: 128
                 pattern: ^[A-Za-z0-9][-A-Za-z0-9_.:]*$
+              query:
+                description: 'SQL that selects the rows, if the training data is a database. Default: none. Allowed: text without NUL characters.'
+                type: string
+                minLength: 1
+                maxLength: 32768
+                pattern: ^[^\x00]*$
               examples:
                 description: Declared number of records at the site, for privacy.differential.
                 type: integer

@@ -857,15 +857,14 @@ spec:
                           pattern: ^sha256:[0-9a-f]{64}$
                     x-kubernetes-list-type: atomic
               data:
-                description: Data volumes of the site, each name once. Hubs see only names and versions.
+                description: Datasets of the site, each name once. Hubs see only names and versions.
                 type: array
                 maxItems: 256
                 items:
-                  description: A volume with data of the site, and the name that jobs use for it.
+                  description: A volume or a database with data of the site, and the name that jobs use for it.
                   type: object
                   required:
                   - name
-                  - claim
                   properties:
                     name:
                       description: 'Name that jobs use in spec.sites[].data. Allowed: lower-case letters, digits and ''-'', starting and ending
@@ -882,16 +881,64 @@ spec:
                       maxLength: 128
                       pattern: ^[A-Za-z0-9][-A-Za-z0-9_.:]*$
                     claim:
-                      description: 'PersistentVolumeClaim in the policy''s namespace. Allowed: a DNS name of lower-case letters, digits, ''-''
-                        and ''.''.'
+                      description: 'PersistentVolumeClaim in the policy''s namespace. Required, unless database names a server. Allowed: a DNS
+                        name of lower-case letters, digits, ''-'' and ''.''.'
                       type: string
                       minLength: 1
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    database:
+                      description: 'Database with the data. A job then needs a query, and its script gets only the result. It needs storage or
+                        pods.stateClaim. Default: scripts mount the claim.'
+                      type: object
+                      required:
+                      - url
+                      properties:
+                        timeoutSeconds:
+                          description: Longest time for a query, until its last row has arrived.
+                          type: integer
+                          format: int64
+                          minimum: 1
+                          maximum: 21600
+                          default: 1800
+                        maxRows:
+                          description: Most rows of a query's result.
+                          type: integer
+                          format: int64
+                          minimum: 1
+                          default: 50000000
+                        maxBytes:
+                          description: 'Largest size of a query''s result, before compression. Allowed: a number of bytes, such as 500M or 4Gi.'
+                          x-kubernetes-int-or-string: true
+                          minimum: 0
+                          minLength: 1
+                          maxLength: 32
+                          pattern: ^[0-9]+(\.[0-9]+)?(k|[MGTPE]|[KMGTPE]i)?$
+                          default: 5Gi
+                        url:
+                          description: 'Address of the database, such as postgresql://fedjob@db.example.org/omop?sslmode=require. The file of
+                            sqlite:///FILE is in the entry''s claim. Allowed: postgresql://USER@HOST[:PORT]/DATABASE without a password, the same
+                            with mysql, mariadb or mssql, or sqlite:///FILE.'
+                          type: string
+                          maxLength: 1024
+                          pattern: ^((postgresql|mysql|mariadb|mssql)://([^:@/?#\s]+@)?([A-Za-z0-9_.-]*|\[[0-9a-fA-F:]+\])(:[1-9][0-9]{0,4})?/[^:@/?#\s]+(\?[^#\s]*)?|sqlite:///[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*)$
+                        passwordSecret:
+                          description: 'Secret in the policy''s namespace with the password, under the key password. No rule may list it in secrets.
+                            Default: no password. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                          type: string
+                          minLength: 1
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                          x-kubernetes-validations:
+                          - rule: '!self.startsWith(''fj-'') && !(self in [''fedjob-authority'', ''fedjob-site'', ''fedjob-site-joining'', ''fedjob-site-key''])'
+                            message: must not be an object owned by fedjob; names starting with fj- are reserved
+                      x-kubernetes-validations:
+                      - rule: '!self.url.matches(''(?i)[?&](password|passwd|pwd)='')'
+                        message: 'url: must not have a password; put that into the Secret of passwordSecret'
                     budget:
                       description: 'Name in spec.budgets. Only jobs with differential privacy may then use the data, and each is charged. All
-                        entries with the same claim have the same budget. Default: none. Allowed: lower-case letters, digits and ''-'', starting
-                        and ending with a letter or digit.'
+                        entries with the same claim or database have the same budget. Default: none. Allowed: lower-case letters, digits and ''-'',
+                        starting and ending with a letter or digit.'
                       type: string
                       minLength: 1
                       maxLength: 63
@@ -938,12 +985,17 @@ spec:
                       format: int64
                       minimum: 1
                       maximum: 2147483647
+                  x-kubernetes-validations:
+                  - rule: has(self.claim) != (has(self.database) && !self.database.url.startsWith('sqlite:'))
+                    message: 'claim: must be set for files and for SQLite, and must not be set for a database''s server'
+                  - rule: '!has(self.database) || self.readOnly'
+                    message: 'readOnly: must be true for a database'
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-validations:
-                - rule: self.all(entry, !has(entry.budget) || self.all(other, other.claim != entry.claim || has(other.budget) && other.budget
-                    == entry.budget))
+                - rule: self.all(entry, !has(entry.budget) || !has(entry.claim) || self.all(other, !has(other.claim) || other.claim != entry.claim
+                    || has(other.budget) && other.budget == entry.budget))
                   message: 'budget: must be the same for all entries with the same claim'
               catalog:
                 description: 'Datasets to publish, each name once. The hub shows one to the namespaces of the rules that allow it. Default: none.'
@@ -967,8 +1019,9 @@ spec:
                       type: string
                       maxLength: 2000
                     schema:
-                      description: 'Frictionless Table Schema, as JSON text. Default: none. Allowed: the text of a schema.json, such as a block
-                        after `schema: |`.'
+                      description: 'Frictionless Table Schema, as JSON text. For a database, a Data Package with the schemas of its tables, as
+                        `fedjob data schema URL` prints it. Default: none. Allowed: the text of a schema.json, such as a block after `schema:
+                        |`.'
                       type: string
                       maxLength: 65536
                 x-kubernetes-list-type: map
@@ -1270,8 +1323,8 @@ spec:
                           message: must not be an object owned by fedjob; names starting with fj- are reserved
                       x-kubernetes-list-type: atomic
                     inlineCode:
-                      description: 'Whether a job may bring its own code. Deny: only code in the image runs; the job must have no files (spec.trainer.files),
-                        and its command must match one of commands. Allow: the job may have files.'
+                      description: 'Whether a job may bring its own code. Deny: only code in the image runs; the job must have no files (spec.trainer.files)
+                        and no query, and its command must match one of commands. Allow: the job may have both.'
                       type: string
                       enum:
                       - Deny
@@ -1358,17 +1411,17 @@ spec:
             - rule: '!has(self.rules) || self.rules.all(rule, !has(rule.from) || !has(rule.from.issuers) || has(self.issuers) && rule.from.issuers.all(name,
                 self.issuers.exists(issuer, issuer.name == name)))'
               message: 'rules[].from.issuers: must name entries of issuers'
-            - rule: '!has(self.audit) || !has(self.audit.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.audit.claim)'
+            - rule: '!has(self.audit) || !has(self.audit.claim) || !has(self.data) || self.data.all(entry, entry.?claim.orValue('''') != self.audit.claim)'
               message: 'audit.claim: must not be a claim in data, which scripts can mount'
-            - rule: '!has(self.outputs) || !has(self.outputs.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.outputs.claim)'
+            - rule: '!has(self.outputs) || !has(self.outputs.claim) || !has(self.data) || self.data.all(entry, entry.?claim.orValue('''') != self.outputs.claim)'
               message: 'outputs.claim: must not be a claim in data, which scripts can mount'
-            - rule: '!has(self.bases) || !has(self.bases.claim) || !has(self.data) || self.data.all(entry, entry.claim != self.bases.claim)'
+            - rule: '!has(self.bases) || !has(self.bases.claim) || !has(self.data) || self.data.all(entry, entry.?claim.orValue('''') != self.bases.claim)'
               message: 'bases.claim: must not be a claim in data, which scripts can mount'
             - rule: has(self.storage) || self.?pods.?stateClaim.hasValue() || !('Required' in [self.?limits.?exchange.?secureAggregation.orValue(''),
                 self.?floor.?exchange.?secureAggregation.orValue('')])
               message: 'pods.stateClaim: must be set with secureAggregation: Required, unless storage is; clients record there what they open'
             - rule: '!has(self.budgets) || size(self.budgets) == 0 || (self.?pods.?stateClaim.hasValue() ? !has(self.data) || self.data.all(entry,
-                entry.claim != self.pods.stateClaim) : has(self.storage))'
+                entry.?claim.orValue('''') != self.pods.stateClaim) : has(self.storage))'
               message: 'pods.stateClaim: must be set with budgets, to a claim that is not in data, unless storage is; clients count their rounds
                 there'
             - rule: '!has(self.data) || self.data.all(entry, !has(entry.budget) || has(self.budgets) && self.budgets.exists(budget, budget.name
@@ -1379,6 +1432,10 @@ spec:
                 && !(entry.name in rule.data)))'
               message: 'rules[].approval: must be Manual for a rule that allows data with a budget, unless it has digests for all images and inlineCode:
                 Deny; a script can bypass the noise'
+            - rule: '!has(self.data) || !self.data.exists(entry, has(entry.database)) || (self.?pods.?stateClaim.hasValue() ? self.data.all(entry,
+                entry.?claim.orValue('''') != self.pods.stateClaim) : has(self.storage))'
+              message: 'pods.stateClaim: must be set with a database, to a claim that is not in data, unless storage is; it holds the results
+                of queries'
           status:
             description: Observed state. Written by fedjob.
             type: object

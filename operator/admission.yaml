@@ -45,6 +45,8 @@ spec:
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name in ["fj-ledger", "fj-ledger-head"]
   - name: studies
     expression: request.resource.resource == "configmaps" && variables.written.metadata.name == "fj-studies"
+  - name: snapshots
+    expression: request.resource.resource == "configmaps" && variables.written.metadata.name == "fj-snapshots"
   validations:
   - message: the operator may only write objects named fj-*, its CA and site keys
     expression: variables.authority || variables.siteKey || variables.written.metadata.name.startsWith("fj-")
@@ -57,7 +59,7 @@ spec:
       variables.authority || variables.siteKey || request.resource.resource == "sitejobs" || request.operation == "DELETE"
       || variables.written.metadata.?ownerReferences.orValue([]).exists(o, o.apiVersion.startsWith("fedjob.dev/"))
       || variables.audit || variables.auditArchive || variables.ledger || variables.history || variables.studies
-      || variables.siteClaim || variables.serverClaim || variables.cleanup
+      || variables.snapshots || variables.siteClaim || variables.serverClaim || variables.cleanup
   - message: the claims of a site's job have no owner, and one that is to be kept stays so
     expression: >-
       !variables.siteClaim || request.operation == "DELETE"
@@ -155,6 +157,10 @@ spec:
   - {name: pod, expression: object.spec.template.spec}
   - {name: containers, expression: 'variables.pod.containers + variables.pod.?initContainers.orValue([])'}
   - {name: rules, expression: 'params.spec.?rules.orValue([])'}
+  - name: passwords
+    expression: >-
+      object.metadata.labels[?"fedjob.dev/role"].orValue("") != "query" ? []
+      : params.spec.?data.orValue([]).map(d, d.?database.?passwordSecret.orValue(""))
   validations:
   - message: environment variables of jobs may only refer to Secrets and ConfigMaps listed in the SitePolicy, never to fedjob's own
     expression: >-
@@ -162,6 +168,7 @@ spec:
       e.valueFrom.?fieldRef.?fieldPath.orValue("") == "status.podIP"
       || (has(e.valueFrom.secretKeyRef) && !e.valueFrom.secretKeyRef.name.startsWith("fj-")
       && !(e.valueFrom.secretKeyRef.name in ["fedjob-authority", "fedjob-site-key"])
-      && variables.rules.exists(r, e.valueFrom.secretKeyRef.name in r.?secrets.orValue([])))
+      && (e.valueFrom.secretKeyRef.name in variables.passwords
+      || variables.rules.exists(r, e.valueFrom.secretKeyRef.name in r.?secrets.orValue([]))))
       || (has(e.valueFrom.configMapKeyRef) && !e.valueFrom.configMapKeyRef.name.startsWith("fj-")
       && variables.rules.exists(r, e.valueFrom.configMapKeyRef.name in r.?configMaps.orValue([])))))

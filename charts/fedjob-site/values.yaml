@@ -72,8 +72,9 @@ policy:
 
 # Datasets of the site: name (as jobs refer to it), claim (a PersistentVolumeClaim in this namespace),
 # version, budget, subPath, readOnly (default true), supplementalGroups (group IDs that may read the files), runAsUser,
-# runAsGroup, fsGroup (lets the kubelet change the group and mode of every file of a writable volume). The
-# hub sees only names and versions.
+# runAsGroup, fsGroup (lets the kubelet change the group and mode of every file of a writable volume). A
+# database has, in place of a claim, database: url, passwordSecret, timeoutSeconds, maxRows, maxBytes. The hub sees only
+# names and versions.
 data: []
 
 # CA certificates that training scripts trust for HTTPS, such as a company's own: configMap (in this

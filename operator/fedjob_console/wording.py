@@ -174,6 +174,8 @@ def _describe_run(job: Summary) -> Standing:
     if activity.reason == "Suspended":
         text = "It is not running: the hub is waiting for other sites, has paused the study, or has ended it."
         return Standing(label, "good", f"{permission} {text}")
+    if activity.reason == "Querying":
+        return Standing("Starting", "busy", f"{permission} The site is selecting the study's records in its database.")
     if activity.reason == "FetchingBase":
         return Standing("Starting", "busy", f"{permission} The site is fetching the study's pretrained model.")
     if activity.reason in ("", "NotStarted", "Pending", "Finished"):
@@ -192,6 +194,10 @@ def _describe_permission(state: State) -> str:
 # --------------------------------------------------------------------------------------------------- the audit log
 
 _ENDS: Final = {"Succeeded": "The study's program finished.", "Failed": "The study's program failed."}
+_SNAPSHOTS: Final = {
+    "Taken": "The study's records were copied from the database.",
+    "Deleted": "The copy of the study's records was deleted.",
+}
 _PURPOSES: Final = {
     "InitialModel": "a starting model",
     "Update": "a model update",
@@ -238,6 +244,8 @@ def describe_entry(entry: Entry) -> str:
             return f"The site's policy was {str(facts.get('reason', 'changed')).lower()}."
         case "operator", "study":
             return _describe_study(facts)
+        case "operator", "snapshot":
+            return _SNAPSHOTS.get(str(facts.get("reason")), entry.event)
         case "operator", "charge":
             return f"ε {facts.get('cost')} was charged to the privacy budget {facts.get('budget')}."
         case "operator", "release":

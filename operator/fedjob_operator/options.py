@@ -52,6 +52,7 @@ def _parser() -> argparse.ArgumentParser:
         default="",
         help="image that archives audit logs and fetches base models; default: --server-image",
     )
+    add("--query-image", default="", help="image that runs the queries of jobs; default: --archive-image")
     add("--trust-domain", default="fedjob.local", help="SPIFFE trust domain of the certificates")
     add("--hub-url", default="", help="https://HOST:PORT to which servers report progress; default: no reports")
     add("--hub-name", default="", help="DNS name in the certificate of --hub-url; default: its host")
@@ -211,6 +212,7 @@ def read(arguments: Sequence[str]) -> tuple[Settings, Ports, str]:
         runtime_image=given.runtime_image,
         server_image=given.server_image or given.runtime_image,
         archive_image=given.archive_image or given.server_image or given.runtime_image,
+        query_image=given.query_image or given.archive_image or given.server_image or given.runtime_image,
         identity=given.identity,
         controllers=controllers,
         namespaces=_names(given.watch_namespaces) or ((given.namespace,) if controllers == {SITE} else ()),

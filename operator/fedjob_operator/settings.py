@@ -120,6 +120,7 @@ class Settings:
     namespace: the operator's own, with its Lease, its CA and the FederatedSites.
     runtime_image: default image of scripts. server_image: image of servers.
     archive_image: image of the containers that archive audit logs and fetch base models.
+    query_image: image of the pods that run queries, with the drivers of databases.
     namespaces: the watched namespaces; empty for all.
     gateway: host:port at which sites in other clusters reach the hub, "" without such sites.
     site_chart: the chart that such sites install, for their invitations.
@@ -154,6 +155,7 @@ class Settings:
     identity: str
     server_image: str = "localhost/fedjob-server"
     archive_image: str = "localhost/fedjob-server"
+    query_image: str = "localhost/fedjob-operator"
     controllers: frozenset[str] = frozenset({HUB, SITE})
     namespaces: tuple[str, ...] = ()
     trust_domain: str = "fedjob.local"

@@ -63,9 +63,16 @@ class DataFolder(Part):
     name: DnsLabel = Field(description="Name that jobs use in spec.sites[].data.")
     path: FolderPath | None = Field(default=None, description="Folder that scripts read. Alternative: claim.")
     claim: DnsName | None = Field(default=None, description="Name of an entry of claims. Alternative: path.")
+    database: dict[str, Any] | None = Field(
+        default=None, max_length=16, description="As in a SitePolicy. Only SQLite also has a path, that of its folder."
+    )
 
     def _broken_rules(self) -> Iterator[Broken]:
-        if (self.path is None) == (self.claim is None):
+        has_folder = self.path is not None or self.claim is not None
+        is_server = self.database is not None and not str(self.database.get("url")).startswith("sqlite:")
+        if is_server and has_folder:
+            yield Broken(("path",), self.path, "no folder, as database.url names a server")
+        elif not is_server and (self.path is None) == (self.claim is None):
             yield Broken(("path",), self.path, "either a path or a claim")
 
 
@@ -174,7 +181,7 @@ class SiteFile(Part):
         default=(),
         strict=False,
         max_length=64,
-        description="Secrets that rules or the webhook name: folders with a file for each key.",
+        description="Secrets that rules, databases or the webhook name: folders with a file for each key.",
     )
     config_maps: tuple[Folder, ...] = Field(
         default=(), strict=False, max_length=64, description="ConfigMaps that rules or caBundle name, in the same form."
@@ -247,8 +254,8 @@ class Config:
 
     @property
     def data_folders(self) -> dict[str, Path]:
-        """The folder of each dataset, by its name."""
-        return {each.name: self.claims[each.claim] / (each.sub_path or "") for each in self.policy.data}
+        """The folder of each dataset that has one, by its name."""
+        return {each.name: self.claims[each.claim] / (each.sub_path or "") for each in self.policy.data if each.claim}
 
     @property
     def base_copies(self) -> dict[str, Path]:
@@ -312,7 +319,7 @@ def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | No
         one, other = ((resolved or {}).get(path) or Path(os.path.realpath(path)) for path in paths)
         return one.is_relative_to(other) or other.is_relative_to(one)
 
-    data = {f"data {entry.name}": (config.claims[entry.claim], entry.budget) for entry in config.policy.data}
+    data = {f"data {each.name}": (config.claims[each.claim], each.budget) for each in config.policy.data if each.claim}
     hidden = {
         "the site's keys": home,
         "the files of jobs": config.folder,
@@ -379,6 +386,11 @@ def _check_references(document: Document, config: Config) -> None:
         (ca_bundle, config_maps, "configMaps", ("caBundle", "configMap")),
         *((entry.claim, config.claims, "claims", ("data", at, "claim")) for at, entry in enumerate(policy.data)),
     ]
+    for at, entry in enumerate(policy.data):
+        if entry.database is not None:
+            references.append(
+                (entry.database.password_secret, secrets, "secrets", ("data", at, "database", "passwordSecret"))
+            )
     if policy.webhook is not None:
         references.append((policy.webhook.secret, secrets, "secrets", ("policy", "webhook", "secret")))
     if policy.bases is not None:

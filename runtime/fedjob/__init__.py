@@ -404,7 +404,7 @@ def run(
     A file with several jobs runs them in order, and the result is that of the last.
     rounds: number of rounds, if not the job's. set: other fields to change, such as {"trainer.env.LR": 0.05}.
     sites: simulate so many sites instead of the listed ones, as `fedjob run --sites` does.
-    data: the path of each data set that `sites[].data` names. runs: the folder that holds all run folders.
+    data: the path or database URL of each data set that `sites[].data` names. runs: the folder that holds all run folders.
     resume: continue the job's last run. in_place: run all scripts in the job's folder, instead of a copy for each site.
     policy: the file of all sites' policy, or files by site.
 

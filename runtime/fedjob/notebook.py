@@ -19,9 +19,10 @@ from .jobfile.job_series import SeriesOptions, plan_series
 from .jobfile.load import text_of
 from .local import execution
 from .local.mode import Mode
-from .local.paths import usable
+from .local.paths import parse_data, usable
 from .local.policy_files import for_run
 from .local.run import Run
+from .local.snapshots import delete_snapshots
 from .pretrained.pinning import pin_base
 from .results import run_folder, series_folder
 from .results.compared_runs import distinct, labels, read_comparison
@@ -136,14 +137,18 @@ def run(
     """Run a job and show its progress. Arguments and errors are those of `fedjob.run`."""
     if isinstance(job, Mapping):
         version = None if resume else defaults.CURRENT  # a resumed run has recorded its own
-        jobs = [validate(dict(job), overrides=overrides, sites=sites, warn=True, defaults_version=version)]
+        jobs = [
+            validate(
+                dict(job), overrides=overrides, sites=sites, warn=True, defaults_version=version, reads_queries=True
+            )
+        ]
         source = Path.cwd()
     else:
         jobs = plan_series(text_of(job), os.fspath(job), overrides, SeriesOptions(), sites, resume=resume).jobs
         source = Path(job).resolve().parent
     jobs = [pin_base(each, source, say_error) for each in jobs]
     admitting = [for_run(policies, each) for each in jobs]
-    paths = {name: Path(path).expanduser() for name, path in data.items()}
+    paths = {name: parse_data(path) for name, path in data.items()}
     parent = Path(runs).expanduser()
     is_study = len(jobs) > 1
     if is_study:
@@ -162,6 +167,8 @@ def run(
             continue
         mode = execution.choose_mode(in_place=in_place, has_generated_sites=sites is not None)
         _execute(Run(parsed, shown.resolve(), source, paths, policies=own_policies), mode, shown, resume=resumes)
+    if is_study:
+        delete_snapshots(parent)
     return CompleteRun(shown.resolve())
 
 

@@ -150,7 +150,7 @@ groups:
           max by (job_namespace, federated_job, site) (max_over_time(fedjob_job_site_awaited{reason!="RoundOverdue"}[3m])) == 1
             unless on (job_namespace, federated_job) max_over_time(fedjob_job_condition{type="SitesAvailable", status="False"}[3m]) == 1
             unless on (job_namespace, federated_job, site) (
-              fedjob_job_site_awaited{reason=~"WaitingForNode|Pending|FetchingBase"}
+              fedjob_job_site_awaited{reason=~"WaitingForNode|Pending|Querying|FetchingBase"}
                 and on (job_namespace, federated_job) fedjob_job_condition{type="Progressing", reason="WaitingForPods"} == 1
             )
         for: 15m

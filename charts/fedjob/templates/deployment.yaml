@@ -38,6 +38,7 @@ spec:
           command: [python, -m, fedjob_operator]
           args:
             - {{ printf "--server-image=%s" (include "fedjob.serverImage" .) | quote }}
+            - {{ printf "--query-image=%s" (include "fedjob.operatorImage" .) | quote }}
             - {{ printf "--runtime-image=%s" (include "fedjob.runtimeImage" .) | quote }}
             - {{ printf "--trust-domain=%s" .Values.trustDomain | quote }}
             - {{ printf "--workers=%d" (int64 .Values.workers) | quote }}

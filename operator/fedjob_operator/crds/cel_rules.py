@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fedjob.api import Differential, FederatedJob, FederatedSite, Privacy
+from fedjob.api.v1alpha1.database import PASSWORD_PARAMETER
 from fedjob.api.v1alpha1.job import Trainer
 from fedjob.api.v1alpha1.names import CHILD_PREFIX, OWN_SECRETS
 from fedjob.api.v1alpha1.privacy import FEWEST_MASKED, MOST_MASKED
@@ -644,6 +645,7 @@ JOB: Final[Mapping[str, tuple[Rule, ...]]] = {
     **dict.fromkeys(("spec.trainer.resources", "spec.sites[].resources", "spec.server.resources"), _RESOURCES),
     "spec.sites[]": (
         Rule("has(self.data) || !has(self.dataVersion)", "dataVersion: must not be set without data"),
+        Rule("has(self.data) || !has(self.query)", "data: must name the site's database, as the site has a query"),
         Rule(
             "!self.?evaluateOnly.orValue(false) || !self.required && !has(self.examples)",
             "required, examples: must not be set with evaluateOnly, because the site takes part in no round",
@@ -753,17 +755,17 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
         ),
         Rule(
             "!has(self.audit) || !has(self.audit.claim) || !has(self.data)"
-            " || self.data.all(entry, entry.claim != self.audit.claim)",
+            " || self.data.all(entry, entry.?claim.orValue('') != self.audit.claim)",
             "audit.claim: must not be a claim in data, which scripts can mount",
         ),
         Rule(
             "!has(self.outputs) || !has(self.outputs.claim) || !has(self.data)"
-            " || self.data.all(entry, entry.claim != self.outputs.claim)",
+            " || self.data.all(entry, entry.?claim.orValue('') != self.outputs.claim)",
             "outputs.claim: must not be a claim in data, which scripts can mount",
         ),
         Rule(
             "!has(self.bases) || !has(self.bases.claim) || !has(self.data)"
-            " || self.data.all(entry, entry.claim != self.bases.claim)",
+            " || self.data.all(entry, entry.?claim.orValue('') != self.bases.claim)",
             "bases.claim: must not be a claim in data, which scripts can mount",
         ),
         Rule(
@@ -774,7 +776,7 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
         ),
         Rule(
             "!has(self.budgets) || size(self.budgets) == 0 || (self.?pods.?stateClaim.hasValue()"
-            " ? !has(self.data) || self.data.all(entry, entry.claim != self.pods.stateClaim) : has(self.storage))",
+            " ? !has(self.data) || self.data.all(entry, entry.?claim.orValue('') != self.pods.stateClaim) : has(self.storage))",
             "pods.stateClaim: must be set with budgets, to a claim that is not in data, unless storage is; clients "
             "count their rounds there",
         ),
@@ -790,14 +792,34 @@ POLICY: Final[Mapping[str, tuple[Rule, ...]]] = {
             "rules[].approval: must be Manual for a rule that allows data with a budget, unless it has digests for all "
             "images and inlineCode: Deny; a script can bypass the noise",
         ),
+        Rule(
+            "!has(self.data) || !self.data.exists(entry, has(entry.database)) || (self.?pods.?stateClaim.hasValue()"
+            " ? self.data.all(entry, entry.?claim.orValue('') != self.pods.stateClaim) : has(self.storage))",
+            "pods.stateClaim: must be set with a database, to a claim that is not in data, unless storage is; it holds "
+            "the results of queries",
+        ),
     ),
     "spec.data": (
         Rule(
-            "self.all(entry, !has(entry.budget)"
-            " || self.all(other, other.claim != entry.claim || has(other.budget) && other.budget == entry.budget))",
+            "self.all(entry, !has(entry.budget) || !has(entry.claim)"
+            " || self.all(other, !has(other.claim) || other.claim != entry.claim || has(other.budget) && other.budget == entry.budget))",
             "budget: must be the same for all entries with the same claim",
         ),
     ),
+    "spec.data[]": (
+        Rule(
+            "has(self.claim) != (has(self.database) && !self.database.url.startsWith('sqlite:'))",
+            "claim: must be set for files and for SQLite, and must not be set for a database's server",
+        ),
+        Rule("!has(self.database) || self.readOnly", "readOnly: must be true for a database"),
+    ),
+    "spec.data[].database": (
+        Rule(
+            f"!self.url.matches('{PASSWORD_PARAMETER}')",
+            "url: must not have a password; put that into the Secret of passwordSecret",
+        ),
+    ),
+    "spec.data[].database.passwordSecret": (Rule(_NOT_OWN, _OTHERS),),
     "spec.rules": (Rule("self.all(rule, self.exists_one(other, other.name == rule.name))", "name: must be unique"),),
     "spec.pods.imageMirrors": (
         Rule("self.all(entry, self.exists_one(other, other.source == entry.source))", "source: must be unique"),

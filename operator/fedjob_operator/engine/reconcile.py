@@ -199,7 +199,7 @@ class Reconciler:
             *(apply(m, known=(m["kind"], m["metadata"]["name"]) in known) for m in plan.apply),
         )
         self._note(key, refused)
-        for create in plan.create:
+        for create in (*plan.create, *plan.helpers):
             await self._create(key, raw, create)
         await self._delete_all(key, plan)
         if plan.record is not None:

@@ -423,6 +423,8 @@ class Store:
         raw = self._parse(place)
         file = (raw["spec"]["job"]["uid"], names.CLIENT, raw["spec"]["site"])
         mine = [p for p in sorted(self._files.get(file, ())) if p[1] == key.namespace]
+        of_query = [p for p in sorted(self._files.get((file[0], names.QUERY, file[2]), ())) if p[1] == key.namespace]
+        of_query = self._without_orphans(of_query)
         policy = (names.SITE_POLICY.name, key.namespace, POLICY_NAME)
         return ObservedSite(
             site_job=raw,
@@ -430,7 +432,9 @@ class Store:
             unsigned=self.unsigned.get(key),
             jobs=self._jobs(mine),
             pods=self._pods(mine),
-            children=self._children(mine, raw["metadata"]["uid"]),
+            query_jobs=self._jobs(of_query),
+            query_pods=self._pods(of_query),
+            children=self._children([*mine, *of_query], raw["metadata"]["uid"]),
             certificate=self.certificates.get((key.namespace, key.name)),
             scraped=tuple(self.scraped[pod.uid] for pod in self._records(Pod, mine) if pod.uid in self.scraped),
             last_error=self.last_error.get(key, ""),

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from fedjob.trust.approvals.register import Register
 
     from .ledger import Ledger
+    from .snapshots import Snapshot, SnapshotRegister
 
 Raw = Mapping[str, Any]
 
@@ -485,6 +486,16 @@ class ObservedSite:
     scraped: tuple[site_record.SiteRecord, ...] = ()  # from its running pods
     is_audited: bool = True  # False while the audit log cannot record what the status tells the hub
     bases_in_use: tuple[str, ...] = ()  # digests, of all SiteJobs of the namespace; only for one with a base model
+    query_jobs: tuple[BatchJob, ...] = ()
+    query_pods: tuple[Pod, ...] = ()
+    snapshots: SnapshotRegister | None = None  # only for a SiteJob with a query
+    snapshot_sharers: tuple[str, ...] = ()  # UIDs of the jobs at the site that would share its snapshot
+
+    @property
+    def snapshot(self) -> Snapshot | None:
+        """The result of its query, which its script may read. None until that is reserved, and once it is released."""
+        latest = self.snapshots and self.snapshots.find_latest(self.site_job["spec"], self.snapshot_sharers)
+        return latest if latest and latest.state == "InUse" else None
 
     @property
     def raw(self) -> Raw:

@@ -12,6 +12,8 @@ from typing import Any
 from fedjob.trust.approvals.register import Register
 from fedjob.trust.policy.budgets import Quote
 
+from .snapshots import SnapshotRegister
+
 Manifest = dict[str, Any]
 _MOST_CHARACTERS = 1024  # the API server's limit for an event's message
 
@@ -131,6 +133,7 @@ class Plan:
     new_status: replaces the whole status, with the fields of all managers. record: metadata to apply to the job's claim.
     must_delete: the deletions withdraw access to data, so they happen also if the status cannot be written.
     claims: of a site's job, which must exist before anything is created.
+    helpers: Jobs that are created like those of `create`, but start no script. snapshots: the site's register to store.
     """
 
     status: Manifest | None = None
@@ -146,6 +149,8 @@ class Plan:
     must_delete: bool = False
     studies: Register | None = None
     claims: tuple[Manifest, ...] = ()
+    helpers: tuple[Create, ...] = ()
+    snapshots: SnapshotRegister | None = None
 
 
 NOTHING = Plan()

@@ -20,10 +20,10 @@ BACKING_OFF: Final = "BackingOff"
 _ACCEPTED_STATES: Final = frozenset({"Accepted", "Starting", "Running", "Finished"})
 # Reasons of a site's condition Running.
 _NO_POD_YET: Final = frozenset({"", "NotStarted", "Suspended"})
-_HEALTHY_POD: Final = frozenset({"Pending", "FetchingBase", "Restarting", "OOMKilled", "Evicted"})
+_HEALTHY_POD: Final = frozenset({"Pending", "Querying", "FetchingBase", "Restarting", "OOMKilled", "Evicted"})
 _NO_POD_POSSIBLE: Final = frozenset({
     "QuotaExceeded", "LimitRange", "PodSecurity", "WebhookDenied", "PodRefused", "Forbidden", "HubUnreachable",
-    "KmsUnavailable", "NoRoomForBase", "GpuUnusable", BACKS_OFF,
+    "KmsUnavailable", "NoRoomForBase", "DatabaseUnavailable", "GpuUnusable", BACKS_OFF,
 })  # fmt: skip
 
 

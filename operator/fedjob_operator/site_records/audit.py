@@ -21,7 +21,7 @@ from fedjob.trust.approvals.register import Register
 from .. import names
 from ..controllers.audit import segments, sightings, status
 from ..controllers.audit.recorded import key_of
-from ..controllers.audit.sightings import DeletionSighting, LedgerSighting, StudySighting
+from ..controllers.audit.sightings import DeletionSighting, LedgerSighting, SnapshotSighting, StudySighting
 from ..kube.cache import POLICY_NAME, Store
 from ..kube.cluster import Cluster
 from ..kube.lease import LeadershipLost
@@ -30,6 +30,7 @@ from ..resources.keys import Key
 from ..resources.ledger import Ledger
 from ..resources.observed import ObservedSite, Raw
 from ..resources.plan import Manifest, Plan
+from ..resources.snapshots import SnapshotRegister
 from ..settings import SITE, Settings
 from .audit_archiver import Archiver
 from .audit_writer import SLOW_SECONDS, Writer
@@ -45,7 +46,7 @@ class AuditLogs:
     """The logs of all sites of this operator. reconcile: queues a SiteJob. Use it only once the store is complete.
 
     cluster: a client without a bound on its connections, of which a slow log holds one.
-    ledgers, studies: live views by namespace, whose changes the logs record.
+    ledgers, studies, taken: live views by namespace, whose changes the logs record.
     """
 
     def __init__(
@@ -55,10 +56,11 @@ class AuditLogs:
         settings: Settings,
         ledgers: Mapping[str, Ledger],
         studies: Mapping[str, Register],
+        taken: Mapping[str, SnapshotRegister],
         reconcile: Callable[[Key], None],
     ) -> None:
         self._store = store
-        self._create_log = partial(_SiteLog, cluster, store, settings, ledgers, studies, reconcile)
+        self._create_log = partial(_SiteLog, cluster, store, settings, ledgers, studies, taken, reconcile)
         self._logs: dict[str, _SiteLog] = {}
         self._new: asyncio.Queue[_SiteLog] = asyncio.Queue()
 
@@ -97,7 +99,7 @@ class AuditLogs:
     def record(self, key: Key, seen: ObservedSite, plan: Plan) -> tuple[Plan, str]:
         """Record a plan for a SiteJob. Return it, without a start that is not stored, and why if that may last."""
         if self._store.uid(names.SITE_JOB.name, key.namespace, key.name) != seen.raw["metadata"]["uid"]:
-            return replace(plan, create=()), ""  # deleted since the snapshot
+            return replace(plan, create=(), helpers=()), ""  # deleted since the snapshot
         return self._log(key.namespace).record(key.name, seen, plan)
 
     def statuses(
@@ -158,12 +160,14 @@ class _SiteLog:
         settings: Settings,
         ledgers: Mapping[str, Ledger],
         studies: Mapping[str, Register],
+        taken: Mapping[str, SnapshotRegister],
         reconcile: Callable[[Key], None],
         namespace: str,
     ) -> None:
         self._store = store
         self._ledgers = ledgers
         self._studies = studies
+        self._snapshots = taken
         self._reconcile = reconcile
         self._namespace = namespace
         marks = store.digests(names.CONFIG_MAP.name, namespace)
@@ -174,6 +178,7 @@ class _SiteLog:
         self._policy_seen = 0  # its resourceVersion
         self._ledger_seen = ""  # the hash of its last entry
         self._studies_seen = ""  # the version of their register
+        self._snapshots_seen: int | None = None  # likewise
         self._jobs: dict[str, _Job] = {}
         self._held: dict[int, str] = {}  # names of SiteJobs whose start waits, by the serial of their sighting
         self._skipped: set[str] = set()  # names of SiteJobs whose sighting found no room
@@ -191,7 +196,7 @@ class _SiteLog:
         return not (self.writer.trouble or self.writer.full)
 
     def look(self) -> None:
-        """Queue the policy, the ledger and the studies if they have changed."""
+        """Queue the policy, the ledger, the studies and the snapshots if they have changed."""
         if self._namespace in self._store.forbidden or not self._has_room:  # an unreadable policy is not deleted
             return
         place = names.SITE_POLICY.name, self._namespace, POLICY_NAME
@@ -210,6 +215,10 @@ class _SiteLog:
         if studies is not None and studies.approvals and studies.version != self._studies_seen:
             self.writer.add(StudySighting(studies.approvals))
             self._studies_seen = studies.version
+        taken = self._snapshots.get(self._namespace)
+        if taken is not None and taken.snapshots and taken.revision != self._snapshots_seen:
+            self.writer.add(SnapshotSighting(taken.snapshots))
+            self._snapshots_seen = taken.revision
 
     def look_closely(self) -> None:
         """Look, and also queue the deletions of SiteJobs that only an earlier leader has recorded."""
@@ -262,6 +271,7 @@ class _SiteLog:
         """Queue the present state again."""
         self._policy, self._policy_seen, self._ledger_seen = _UNKNOWN, 0, ""
         self._studies_seen = ""
+        self._snapshots_seen = None
         self.look()
         for name, job in self._jobs.items():
             job.signature = None

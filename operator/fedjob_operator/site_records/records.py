@@ -32,12 +32,13 @@ from ..telemetry.sites import audit_logs, privacy_budgets
 from .audit import AuditLogs
 from .histories import Histories
 from .ledgers import Ledgers
+from .snapshots import Snapshots
 from .studies import Studies
 from .volumes import Volumes
 
 
 class SiteRecords:
-    """The ledgers, studies, histories, audit logs and volumes of this operator's sites."""
+    """The ledgers, studies, histories, audit logs, snapshots and volumes of this operator's sites."""
 
     def __init__(
         self,
@@ -57,8 +58,10 @@ class SiteRecords:
         self._ledgers = Ledgers(cluster, store, reconcile)
         self._studies = Studies(cluster, store, reconcile)
         self._histories = Histories(cluster, store)
-        self._volumes = Volumes(cluster, store)
-        self._audit = AuditLogs(audit_cluster, store, settings, self._ledgers.cached, self._studies.cached, reconcile)
+        self._snapshots = Snapshots(cluster, store, settings, self._studies.cached, reconcile)
+        self._volumes = Volumes(cluster, store, self._snapshots.list_claims)
+        registers = self._ledgers.cached, self._studies.cached, self._snapshots.cached
+        self._audit = AuditLogs(audit_cluster, store, settings, *registers, reconcile)
 
     def controller(self) -> Controller[ObservedSite]:
         """Return the controller of SiteJobs, which keeps these records."""
@@ -66,7 +69,7 @@ class SiteRecords:
             observe=self._observe,
             decide=self._decide,
             gone=self._forget,
-            complete=self._studies.complete,
+            complete=self._complete,
             # The store may still have a deleted SiteJob whose Job is gone. The audit log would call that run replaced.
             must_confirm=sightings.has_lost_its_job,
             before_acting=self._before_acting,
@@ -87,6 +90,7 @@ class SiteRecords:
             self._ledgers.follow(),
             self._studies.follow(),
             self._histories.follow_studies(self._studies.cached),
+            self._snapshots.sweep_for_ever(),
             self._volumes.sweep_for_ever(),
         )
 
@@ -117,7 +121,10 @@ class SiteRecords:
             return None
         ledger = self._ledgers.cached.get(key.namespace)
         studies = self._studies.cached.get(key.namespace)
-        return replace(seen, ledger=ledger, studies=studies)
+        return self._snapshots.add_cached(replace(seen, ledger=ledger, studies=studies))
+
+    async def _complete(self, seen: ObservedSite) -> ObservedSite:
+        return await self._snapshots.complete(await self._studies.complete(seen))
 
     def _decide(self, seen: ObservedSite, now: datetime, settings: Settings, trust: Trust) -> Plan:
         # The log may have failed since `_observe`, and a status must not quote a script without a record.
@@ -130,17 +137,20 @@ class SiteRecords:
         if plan.create and not obstacle:
             obstacle = await self._histories.keep(key, seen, plan)
         if obstacle:
-            plan = replace(plan, create=())
+            plan = replace(plan, create=(), helpers=())
         plan, audit_obstacle = self._audit.record(key, seen, plan)
         return plan, obstacle or audit_obstacle
 
     async def _after_acting(self, key: Key, seen: ObservedSite, plan: Plan) -> None:
-        """Store a plan's charge, its place in a study, and its decision if it has started nothing."""
+        """Store a plan's charge, its place in a study, its snapshot, and its decision if it has started nothing."""
         if plan.charge is not None:
             await self._ledgers.charge(seen, plan.charge)
         if plan.studies is not None:
             await self._studies.write(key.namespace, plan.studies)
             self._reconcile(key)
+        if plan.snapshots is not None:
+            await self._snapshots.write(key.namespace, plan.snapshots)
+            self._audit.look(key.namespace)
         await self._histories.keep(key, seen, plan)
 
     async def _forget(self, key: Key) -> None:

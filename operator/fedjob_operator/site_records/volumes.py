@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
@@ -31,10 +31,14 @@ _OF_STATE: Final = {names.MANAGED_BY: names.MANAGER, names.ROLE_LABEL: names.STA
 
 @dataclass
 class Volumes:
-    """The own claims of the jobs at this operator's sites."""
+    """The own claims of the jobs at this operator's sites.
+
+    list_with_snapshots: returns the claims of a namespace that a later step of their job's study may still read.
+    """
 
     cluster: Cluster
     store: Store
+    list_with_snapshots: Callable[[str], Awaitable[set[str]]]
 
     async def provide(self, claims: Iterable[Manifest]) -> str:
         """Create the claims that are missing. Return why a pod could not mount them, "" if it can. Raises ApiError."""
@@ -81,8 +85,10 @@ class Volumes:
         if policy is None or "storage" not in policy["spec"]:
             return
         keep_days = SiteStorage.model_validate(policy["spec"]["storage"], by_name=False).keep_days
+        with_snapshots = await self.list_with_snapshots(namespace)
         for claim in await self.cluster.objects(names.VOLUME_CLAIM, namespace, _OF_STATE):
-            is_needed = self.store.may_continue(label(claim, names.UID_LABEL))
+            has_snapshot = claim["metadata"]["name"] in with_snapshots
+            is_needed = has_snapshot or self.store.may_continue(label(claim, names.UID_LABEL))
             retention = job_claims.decide_retention(claim, now, keep_days, is_needed=is_needed)
             if retention == "Mark":
                 await self._mark(claim, unused_since=now)

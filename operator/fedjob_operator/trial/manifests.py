@@ -9,17 +9,21 @@ from __future__ import annotations
 import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from typing import Any, Final
 
 from fedjob.api import PolicySpec, SiteJobSpec, pod_resources
+from fedjob.api.snapshot_orders import TRIAL_QUERY
+from fedjob.api.v1alpha1.policy import DataVolume
 
 from .. import names
 from ..controllers.common.manifests.meta import Owner, owner_reference
 from ..controllers.common.manifests.pod import literal
 from ..controllers.sitejob import job_claims
-from ..controllers.sitejob.manifests import client
+from ..controllers.sitejob.manifests import client, query
 from ..resources.observed import Raw
 from ..resources.plan import Create, Manifest
+from ..resources.snapshots import SnapshotRegister
 from ..settings import Settings
 from .options import TrialOptions, choose_gpu_type
 
@@ -29,6 +33,7 @@ _SITE: Final = "trial"
 _PROGRAM: Final = ("python", "-m", "fedjob_site.pod_trial")
 _HUB_CA_FILE: Final = "hub-ca.crt"
 _SPARE_SECONDS: Final = 60  # for the last look at a pod, before Kubernetes removes it
+_NO_TIME: Final = datetime.fromtimestamp(0, UTC)
 _WITH_PYTORCH: Final = {"requests": {"cpu": "100m", "memory": "1Gi"}, "limits": {"cpu": "2", "memory": "4Gi"}}
 
 
@@ -57,6 +62,7 @@ class Trial:
     gpu: str | None = None
     hub: Hub | None = None
     limit_ranges: Sequence[Raw] = ()
+    query_image: str = ""
 
 
 def describe_client(trial: Trial) -> client.ClientContext:
@@ -116,19 +122,40 @@ def _without_script_log(policy: PolicySpec) -> PolicySpec:
 
 def job(trial: Trial, script: client.ClientContext) -> Create:
     """Return the Job. script: from `describe_client`."""
-    create = client.job(script, 1)
-    manifest = copy.deepcopy(create.manifest)
-    del manifest["metadata"]["ownerReferences"]
-    del manifest["metadata"]["labels"][names.MANAGED_BY]  # no operator follows it
-    manifest["spec"]["activeDeadlineSeconds"] = trial.options.timeout_seconds + _SPARE_SECONDS
-    manifest["spec"]["ttlSecondsAfterFinished"] = _SPARE_SECONDS
-
-    pod = manifest["spec"]["template"]["spec"]
+    create = _detach(client.job(script, 1), trial)
+    pod = create.manifest["spec"]["template"]["spec"]
     _forgo_certificate(pod)
     _protect_data(pod, script)
     _keep_out_of_job_directories(pod)
     (container,) = pod["containers"]
     container["command"] += map(literal, _list_arguments(trial, pod, script))
+    return create
+
+
+def describe_query(trial: Trial, entry: DataVolume) -> client.ClientContext:
+    """Return the trial of a database as a job with a query that reads no table. It has no GPU, and no claim."""
+    script = describe_client(replace(trial, uid=names.digest(f"{trial.uid} {entry.name}", 32), gpu=None))
+    spec = script.spec.model_copy(update={"data": entry.name, "query": TRIAL_QUERY})
+    reserved = SnapshotRegister().reserve(spec.model_dump(mode="json", exclude_none=True), (), DIRECTORY, _NO_TIME)
+    settings = replace(trial.settings, query_image=trial.query_image)
+    return replace(script, spec=spec, settings=settings, data=entry, snapshot=reserved.snapshots[0], own_claims=())
+
+
+def query_job(trial: Trial, job: client.ClientContext) -> Create:
+    """Return the Job that tries a database. job: from `describe_query`."""
+    create = _detach(query.job(job, 1), trial)
+    volumes = create.manifest["spec"]["template"]["spec"]["volumes"]
+    volumes[:] = [{"name": each["name"], "emptyDir": {}} if each["name"] == query.VOLUME else each for each in volumes]
+    return create
+
+
+def _detach(create: Create, trial: Trial) -> Create:
+    """Return a copy of a Job that no operator follows, and that Kubernetes removes."""
+    manifest = copy.deepcopy(create.manifest)
+    del manifest["metadata"]["ownerReferences"]
+    del manifest["metadata"]["labels"][names.MANAGED_BY]
+    manifest["spec"]["activeDeadlineSeconds"] = trial.options.timeout_seconds + _SPARE_SECONDS
+    manifest["spec"]["ttlSecondsAfterFinished"] = _SPARE_SECONDS
     return replace(create, manifest=manifest)
 
 
@@ -175,8 +202,8 @@ def _list_arguments(trial: Trial, pod: Mapping[str, Any], script: client.ClientC
     labels |= {"scratch": names.SCRATCH_FOLDER, "shm": "/dev/shm"}
     for mount in _list_writable_mounts(pod):
         arguments += ["--volume", labels.get(mount["name"], mount["mountPath"]), mount["mountPath"]]
-    if script.data is not None:
-        arguments += ["--data", script.data.name]
+    if script.mounted_data is not None:
+        arguments += ["--data", script.mounted_data.name]
     if script.policy.ca_bundle is not None:
         arguments += ["--ca-bundle", f"{names.CA_FOLDER}/{names.CA_FILE}"]
     if hub := trial.hub:
@@ -199,10 +226,11 @@ def _list_writable_mounts(pod: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def supporting_objects(script: client.ClientContext, created_job: Raw) -> list[Manifest]:
     """Return the objects that the pod needs, in order. It cannot start before the last, and so without a NetworkPolicy."""
+    needed = [client.network_policy(script), *script.own_claims, client.config_map(script)]
     metadata = created_job["metadata"]
     reference = owner_reference(Owner(names.JOB, metadata["namespace"], metadata["name"], metadata["uid"]))
     del reference["blockOwnerDeletion"]  # some clusters allow it only with a right on the finalizers of Jobs
-    found = copy.deepcopy([client.network_policy(script), *script.own_claims, client.config_map(script)])
+    found = copy.deepcopy(query.supporting_objects(script) if script.spec.query else needed)
     for manifest in found:
         manifest["metadata"]["ownerReferences"] = [reference]
         del manifest["metadata"]["labels"][names.MANAGED_BY]

@@ -72,6 +72,14 @@ def read_outcome(raw: Raw) -> list[Line]:
     return [*steps, (False, f"pod: {image} {_explain_failure(pod, message, has_steps=bool(steps))}")]
 
 
+def read_database_outcome(name: str, raw: Raw) -> Line:
+    """Return the step of a pod that has tried a database, and has ended."""
+    pod = read_pod(raw)
+    if pod.succeeded:
+        return True, f"database {name}: logged in with an account through which no query can write"
+    return False, f"database {name}: {pod.words or f'the pod has ended with exit code {pod.exit_code}'}"
+
+
 def _read_step(line: str) -> Line:
     _, text = line.split(maxsplit=1)
     return line.startswith(_OK), one_line(text, 1000)

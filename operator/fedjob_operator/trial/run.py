@@ -21,7 +21,7 @@ from ..kube import limit_ranges
 from ..kube.cluster import ApiError, Cluster
 from ..resources import pod_waits, provisioning
 from ..resources.observed import Pod, Raw, read_pod, read_refusal
-from ..resources.plan import Delete
+from ..resources.plan import Create, Delete
 from ..settings import JobPods, Settings
 from ..site_link import registration
 from . import manifests, progress
@@ -66,7 +66,12 @@ async def try_site(cluster: Cluster, site: Site, options: TrialOptions, say: Cal
     """Run a trial, and return its steps. say: receives what it waits for."""
     try:
         trial = await _prepare(cluster, site, options)
-        lines = await _run(cluster, trial, say)
+        script = manifests.describe_client(trial)
+        lines = progress.read_outcome(await _run(cluster, trial, script, manifests.job(trial, script), say))
+        for entry in (entry for entry in trial.policy.data if entry.database is not None):
+            query = manifests.describe_query(trial, entry)
+            pod = await _run(cluster, trial, query, manifests.query_job(trial, query), say)
+            lines.append(progress.read_database_outcome(entry.name, pod))
     except TrialError as e:
         return [(False, str(e))]
     except ApiError as e:
@@ -100,6 +105,7 @@ async def _prepare(cluster: Cluster, site: Site, options: TrialOptions) -> Trial
         gpu=gpu,
         hub=await _find_hub(cluster, site.namespace) if site.settings else None,
         limit_ranges=await cluster.objects(names.LIMIT_RANGE, site.namespace),
+        query_image=site.plain_image,
     )
 
 
@@ -136,13 +142,15 @@ async def _find_hub(cluster: Cluster, namespace: str) -> Hub:
     raise TrialError("hub: the site has no valid join code; see the condition Connected of its SitePolicy")
 
 
-async def _run(cluster: Cluster, trial: Trial, say: Callable[[str], None]) -> list[Line]:
-    script = manifests.describe_client(trial)
-    job = await cluster.create(await limit_ranges.with_default_requests(cluster, manifests.job(trial, script)))
+async def _run(
+    cluster: Cluster, trial: Trial, script: ClientContext, create: Create, say: Callable[[str], None]
+) -> Raw:
+    """Run a Job, and return its pod."""
+    job = await cluster.create(await limit_ranges.with_default_requests(cluster, create))
     try:
         for manifest in manifests.supporting_objects(script, job):
             await cluster.create(manifest)
-        return progress.read_outcome(await _await_end(cluster, script, job, trial.options.timeout_seconds, say))
+        return await _await_end(cluster, script, job, trial.options.timeout_seconds, say)
     finally:
         await _remove(cluster, job)
 
@@ -158,7 +166,7 @@ async def _await_end(
         await asyncio.sleep(_POLL_SECONDS)
         seconds = time.monotonic() - began
         with _ignoring_outages():
-            pods = await cluster.objects(names.POD, namespace, script.selector)
+            pods = await cluster.objects(names.POD, namespace, {names.UID_LABEL: script.spec.job.uid})
             if not pods and wait.has_pod:
                 raise TrialError("pod: it was deleted, as by a drain or a preemption; run the test again")
             if not pods:

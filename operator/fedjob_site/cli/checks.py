@@ -14,9 +14,11 @@ from pathlib import Path
 from fedjob.base.files import list_matches
 from fedjob.base.terminal import say
 from fedjob.base.text.formatting import seconds_text
+from fedjob.errors import ConfigError
 
 from .. import trial
 from ..config import Config, find_overlaps
+from ..databases import try_database
 from ..engines.choice import choose_engine
 from ..engines.engine import EngineError
 from ..engines.programs import call
@@ -59,6 +61,7 @@ async def check_machine(config: Config, home: Home, before: Config | None, queue
     ]
     if any(finding.is_fatal for finding in findings):
         return findings
+    findings += _check_databases(config)
     say("starting a trial container", err=True)
     try:
         async with trial.prepared(config, home, choose_engine(config)) as trials:
@@ -146,6 +149,16 @@ def _check_programs(config: Config) -> Iterator[Finding]:
     for program, remedy in _PROGRAMS[config.file.engine].items():
         if shutil.which(program) is None:
             yield Finding(f"{program} is not in the service's PATH; {remedy}, or set environment.PATH in site.yaml")
+
+
+def _check_databases(config: Config) -> Iterator[Finding]:
+    """Yield the databases that cannot run a query. That is not fatal, as jobs wait, and others do not need them."""
+    for entry in (entry for entry in config.policy.data if entry.database is not None):
+        say(f"trying the database {entry.name}", err=True)
+        try:
+            try_database(config, entry)
+        except ConfigError as e:
+            yield Finding(f"data {entry.name}: {e}", is_fatal=False, leaves_doubt=True)
 
 
 def _check_folders(config: Config, home: Home) -> Iterator[Finding]:

@@ -23,7 +23,7 @@ from fedjob.local import assigned_job
 from fedjob.local.containers import InContainers
 from fedjob.local.execution import choose_directory
 from fedjob.local.policies import PolicyFile
-from fedjob.local.run import Run
+from fedjob.local.run import LocalDatabase, Run
 from fedjob.pretrained import cache
 from fedjob.pretrained.source import LocalBase
 from fedjob.trust.approvals.stored import StoredJob
@@ -32,6 +32,7 @@ from fedjob.trust.policy.decision import decide
 from fedjob_operator import names
 
 from ..config import Config
+from ..databases import describe_access
 from ..home import NAMESPACE, Home
 from ..launcher import statuses
 from ..launcher.data_folders import DataFolders
@@ -116,10 +117,13 @@ def _with_free_gpus(config: Config, database: Database) -> Config:
     return replace(config, file=config.file.model_copy(update={"gpus": free}))
 
 
-def _locate_data(name: str | None, config: Config, home: Home) -> dict[str, Path]:
+def _locate_data(name: str | None, config: Config, home: Home) -> dict[str, Path | LocalDatabase]:
     if name is None:
         return {}
     entry = next(each for each in config.policy.data if each.name == name)
+    if entry.database is not None:
+        return {name: describe_access(config, entry)}
+    assert entry.claim is not None
     try:
         return {name: asyncio.run(DataFolders(config, home).await_folder(entry.claim, entry.sub_path or ""))}
     except MissingError as e:

@@ -60,7 +60,7 @@ class DataFolders:
         self._config = config
         self._home = home
         self._lookups: dict[tuple[str, str] | Path, _Lookup] = {}  # by claim and path within it, or by a claim's folder
-        tops = [config.claims[entry.claim] for entry in config.policy.data]
+        tops = [config.claims[entry.claim] for entry in config.policy.data if entry.claim]
         self._resolved = {top: top for top in tops}  # their real paths, as last seen
         self._named: dict[Path, Path] = {}  # the folders in the settings, by their real paths
 

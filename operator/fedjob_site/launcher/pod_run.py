@@ -20,7 +20,6 @@ from fedjob.api.backoff import backoff_seconds
 from fedjob.base.files import make_folder
 from fedjob.base.text.formatting import bytes_text
 from fedjob_operator import names
-from fedjob_operator.controllers.audit import archive_job
 from fedjob_operator.resources.observed import STOPPED, Raw, label
 from fedjob_operator.resources.plan import Manifest
 
@@ -31,8 +30,8 @@ from . import faults, health, scheduling, statuses, supervisor
 from .base_provider import BaseProviderRun
 from .inquest import IMAGE_FILE, Inquest
 from .machine import RELAY_SOCKET, TERMINATION_FILE, Machine, name_container
-from .own_programs import describe_process
-from .pod_spec import CPU, MEMORY, PodSpec, read_pod_spec, unescape
+from .own_programs import OWN_ROLES, describe_process
+from .pod_spec import CPU, MEMORY, PodSpec, Resources, read_pod_spec, unescape
 from .scheduling import NoRoom, Placement
 from .statuses import GPUS_ANNOTATION, End
 from .supervised import Supervised
@@ -61,9 +60,9 @@ class PodRun:
         self._uid = str(pod["metadata"]["uid"])
         self._folder = machine.home.pods / self._uid
         self._container = Supervised(self._folder)
-        self._is_archiver = label(pod, names.ROLE_LABEL) == archive_job.ROLE
+        self._is_own_program = label(pod, names.ROLE_LABEL) in OWN_ROLES
         self._spec = reduce_spec(machine, pod)
-        self._delegate = None if self._is_archiver else machine.delegate
+        self._delegate = None if self._is_own_program else machine.delegate
 
     async def run(self) -> None:
         """Take the pod to its end. One that is being deleted is then removed from the store."""
@@ -80,7 +79,7 @@ class PodRun:
         """Return the pod's last status."""
         if not (self._container.has_started or statuses.is_running(self._pod)):
             gpus = await self._await_room()
-            image = Image("") if self._is_archiver else await self._await_image()
+            image = Image("") if self._is_own_program else await self._await_image()
             if failure := await self._provide_base():
                 return statuses.ended_without_base(self._read(), failure, _now())
             await self._start(self._container, partial(self._check_and_prepare, image, gpus))
@@ -102,7 +101,7 @@ class PodRun:
                 await self._unless_deleted(asyncio.sleep(_RETRY_SECONDS))
         if self._is_deleted():
             raise _DeletedError
-        route_file = None if self._is_archiver else self._machine.home.hub_file
+        route_file = None if self._is_own_program else self._machine.home.hub_file
         grace_seconds = self._spec.termination_grace_period_seconds
         await process.start(invocation, grace_seconds, self._machine.name_log(self._pod), route_file)
 
@@ -132,7 +131,7 @@ class PodRun:
         return self._prepare(image, gpus, await self._machine.data.locate(self._spec))
 
     async def _check_machine(self, gpus: tuple[str, ...]) -> None:
-        if not self._is_archiver:
+        if not self._is_own_program:
             await health.require_space(self._machine.written_folders)
             await health.require_gpus(self._machine.config, gpus)
 
@@ -178,14 +177,18 @@ class PodRun:
         make_folder(self._folder, 0o700)
         make_folder(machine.name_log(self._pod).parent, 0o700)
         binds = machine.volumes.bind(self._spec, self._folder / "volumes", machine.scratch / self._uid, data)
-        if self._is_archiver:
-            return describe_process(self._spec.container, binds)
+        self._termination_file.touch()
+        binds.append(Bind(self._termination_file, TERMINATION_FILE, False))
+        if self._is_own_program:
+            secrets = machine.volumes.resolve(
+                [variable for variable in self._spec.container.env if variable.value_from]
+            )
+            return describe_process(self._spec.container, binds, secrets=secrets)
 
         relay_folder = (self._folder / supervisor.SOCKET_FILE).parent
         make_folder(relay_folder)
-        self._termination_file.touch()
         (self._folder / IMAGE_FILE).write_text(image.reference, encoding="utf-8")
-        binds += [Bind(relay_folder, str(RELAY_SOCKET.parent)), Bind(self._termination_file, TERMINATION_FILE, False)]
+        binds.append(Bind(relay_folder, str(RELAY_SOCKET.parent)))
         if self._delegate is not None:
             binds += self._delegate.connect(self._pod, image)
         launch = describe_launch(name_container(self._uid), self._spec, image, binds, machine.volumes)
@@ -262,7 +265,7 @@ class PodRun:
     async def _hold_inquest(self) -> tuple[str, bool]:
         """See `Inquest.conclude`."""
         recorded = self._container.read_exit()
-        if self._is_archiver:
+        if self._is_own_program:
             return faults.SHUTDOWN if recorded is not None and recorded.is_interrupted else "", False
         if recorded is not None and recorded.exit_code:
             await self._evict_if_too_large()  # a disk that the script has filled in this way is not the site's fault
@@ -306,8 +309,11 @@ class PodRun:
 def reduce_spec(machine: Machine, pod: Raw) -> PodSpec:
     """Return what runs of a pod on this machine. Raises UnsupportedError."""
     spec = read_pod_spec(pod["spec"])
-    is_client = label(pod, names.ROLE_LABEL) == names.CLIENT
-    return machine.delegate.reduce(spec) if machine.delegate is not None and is_client else spec
+    role = label(pod, names.ROLE_LABEL)
+    if role in (names.QUERY, names.ERASER):  # a query has the script's resources, which a login node may lack
+        container = spec.container.model_copy(update={"resources": Resources()})
+        return spec.model_copy(update={"containers": (container,)})
+    return machine.delegate.reduce(spec) if machine.delegate is not None and role == names.CLIENT else spec
 
 
 def find_placement(machine: Machine, pod: Raw) -> Placement | None:

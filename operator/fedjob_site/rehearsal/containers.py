@@ -27,7 +27,7 @@ from fedjob.jobfile.machine_values import AUDIT_CLAIM, OUTPUTS_CLAIM, STATE_CLAI
 from fedjob.local.child import SERVER
 from fedjob.local.containers import FOLDER, SiteInputs
 from fedjob.local.log_tail import last_error_of
-from fedjob.local.paths import SITES
+from fedjob.local.paths import SITES, SNAPSHOTS
 from fedjob.local.run import Run
 from fedjob.local.scripts import read_value
 from fedjob.results.run_folder import JOB_FILE, RECORD
@@ -55,7 +55,7 @@ log = logging.getLogger("fedjob.local")
 
 _INITIAL: Final = "initial.model"  # no site has a dot in its name
 _GRACE_SECONDS: Final = 3.0  # well below that of the local run, so that there is time to remove the container
-_HIDDEN_FROM_SERVER: Final = (FOLDER, SITES, "logs")
+_HIDDEN_FROM_SERVER: Final = (FOLDER, SITES, SNAPSHOTS, "logs")
 _RUNNER_FILES: Final = (JOB_FILE, RECORD, "state/lock")
 _SOCKET_PATH_BYTES: Final = 107
 
@@ -285,6 +285,8 @@ def _change_container(spec: PodSpec, fields: Mapping[str, object]) -> PodSpec:
 def _bind_data(spec: SiteJobSpec, folder: Path | None) -> list[Bind]:
     if folder is None:
         return []
+    if spec.query is not None:
+        return [Bind(folder.parent, names.DATA_FOLDER)]  # that of the snapshot's file
     if not folder.is_dir():
         raise ConfigError(f"--data {spec.data}={folder}: a site mounts a folder; name the folder that has this file")
     return [Bind(folder, names.DATA_FOLDER)]

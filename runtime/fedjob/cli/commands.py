@@ -43,6 +43,7 @@ from .options import (
 
 if TYPE_CHECKING:
     from ..local.policies import PolicyFile
+    from ..local.run import LocalDatabase
 
 EXIT_CODES = """Exit codes: 0 success, 1 the job failed, 2 invalid job file or option, 130 interrupted."""
 
@@ -168,7 +169,9 @@ def run(
     resume: Annotated[bool, typer.Option("--resume", help="Resume the job's last run from where it stopped.")] = False,
     data: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME=PATH", help="Path of the data set that `sites[].data` calls NAME. Repeatable."),
+        typer.Option(
+            metavar="NAME=PATH", help="Path or database URL of the data set that `sites[].data` calls NAME. Repeatable."
+        ),
     ] = None,
     policy: Annotated[
         list[str] | None,
@@ -546,25 +549,29 @@ def _root(
     pass
 
 
-def _data(pairs: list[str], jobs: Sequence[FederatedJob]) -> dict[str, Path]:
-    """Return the path of each data set. A name given twice, or used by no site, is refused as a likely typo."""
+def _data(pairs: list[str], jobs: Sequence[FederatedJob]) -> dict[str, Path | LocalDatabase]:
+    """Return where each data set is. A name given twice, or used by no site, is refused as a likely typo."""
+    from ..base.text.sanitize import hide_passwords
+    from ..local.paths import parse_data
+
     used = sorted({site.data for job in jobs for site in job.spec.sites if site.data is not None})
     known = f"the job's sites use {', '.join(used)}" if used else "no site of the job sets the field data"
-    found = dict[str, Path]()
-    for pair in pairs:
-        name, separator, path = pair.partition("=")
-        if not separator or not name or not path:
+    found = dict[str, str]()
+    for given in pairs:
+        name, separator, path = given.partition("=")
+        pair = hide_passwords(given)
+        if not separator or not name or not path or "://" in name:
             _refuse(f"--data {pair}: expected NAME=PATH, e.g. --data cohort-2024=/srv/cohort")
         if name not in used:
             _refuse(f"--data {pair}: {jobs[0].metadata.name} has no data {name}; {known}")
         if name in found:
-            _refuse(f"--data {pair}: {name} is already set to {found[name]}; {known}")
-        found[name] = _expanded(Path(path))
-    return found
+            _refuse(f"--data {pair}: {name} is already set to {hide_passwords(found[name])}; {known}")
+        found[name] = path
+    return {name: parse_data(path) for name, path in found.items()}
 
 
 def _expanded(path: Path) -> Path:
-    """Expand `~`, which a shell does not expand in `--runs=~/r` and `--data my-data=~/d`."""
+    """Expand `~`, which a shell does not expand in `--runs=~/r`."""
     try:
         return path.expanduser()
     except RuntimeError:  # no such user: take `~name` literally

@@ -16,6 +16,7 @@ from ..api.v1alpha1.defects import KINDS
 from ..base.screen import console
 from ..base.terminal import discard_output, emit, say, say_error
 from ..base.text.formatting import names_text, plural
+from ..base.text.sanitize import hide_passwords
 from ..errors import FedJobError
 from ..local import execution
 from ..local.containers import InContainers
@@ -50,7 +51,7 @@ _RESULT_FILES = {
 
 def resume_command(arguments: Sequence[str], program: str = "fedjob") -> str:
     """Return the shell command that resumes a run from the same working directory. arguments: of the command."""
-    return shlex.join([program, *(word for word in arguments if word != "--resume"), "--resume"])
+    return shlex.join([program, *(hide_passwords(word) for word in arguments if word != "--resume"), "--resume"])
 
 
 def run_and_show(

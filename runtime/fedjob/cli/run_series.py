@@ -12,8 +12,9 @@ from pathlib import Path
 from ..api import FederatedJob
 from ..base.terminal import emit, say_error
 from ..base.text.formatting import names_text
+from ..base.text.sanitize import hide_passwords
 from ..jobfile.job_series import Member, Series
-from ..local import containers
+from ..local import containers, snapshots
 from ..local.mode import Mode
 from ..local.paths import usable
 from ..local.run import Run
@@ -48,7 +49,7 @@ def run_series(
             for earlier in filter(None, (series_folder.find_run(folder, member.name) for member in series.members)):
                 containers.check_mode(earlier, as_site=as_site)
         else:
-            folder = series_folder.claim(runs, series.name, shlex.join(["fedjob", *sys.argv[1:]]))
+            folder = series_folder.claim(runs, series.name, shlex.join(["fedjob", *map(hide_passwords, sys.argv[1:])]))
 
     variants = series.members[series.earlier_steps :]
     is_compared = len(variants) > 1 or not series.earlier_steps
@@ -70,6 +71,8 @@ def run_series(
         if code != 0:
             failed.append(member.name)
 
+    if not failed:
+        snapshots.delete_snapshots(folder)
     if is_compared:
         _conclude(variants, folder, output)
     else:

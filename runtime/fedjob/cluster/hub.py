@@ -227,7 +227,8 @@ class Cluster:
 
         if isinstance(job, Mapping):
             path = Path("job.json")
-            text = validate(dict(job), overrides=overrides).model_dump_json(by_alias=True, exclude_unset=True)
+            parsed = validate(dict(job), overrides=overrides, reads_queries=True)
+            text = parsed.model_dump_json(by_alias=True, exclude_unset=True)
         else:
             path = Path(job).expanduser()
             text = text_of(path)

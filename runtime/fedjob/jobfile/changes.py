@@ -32,7 +32,7 @@ _ENDS = re.compile(r"spec\.workflow\.(roundTimeoutSeconds|maxExamples|stopWhen)\
 _QUORUM = ("spec.workflow.quorum", "spec.workflow.close")  # likewise, but the user's code may do anything with them
 # What a site's script computes. No round mixes the results of two versions.
 _CODE = re.compile(
-    r"spec\.(trainer\.(image|command|files|env|nodes|processesPerNode)|sites\[[^]]+\]\.(args|env|data|dataVersion)"
+    r"spec\.(trainer\.(image|command|files|env|nodes|processesPerNode)|sites\[[^]]+\]\.(args|env|data|dataVersion|query)"
     r"|privacy\.secureAggregation)\b"
 )
 _ANSWERED_ONCE = (

@@ -5,10 +5,12 @@ import os
 import stat
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import yaml
 from pydantic import ValidationError
 
+from fedjob.api.v1alpha1.database import names_file
 from fedjob.api.v1alpha1.job import FederatedJob
 from fedjob.jobfile import added_rounds, defaults, delta, empty_fields, errors
 from fedjob.jobfile.errors import JobFileError, Problem, Spot
@@ -59,7 +61,9 @@ def loads(
     document, spots = reader(text, source)
     if document in (None, {}):
         raise JobFileError(source, [Problem("empty, expected a FederatedJob")])
-    return validate(document, source, spots, overrides, sites, warn=warn, defaults_version=defaults_version)
+    return validate(
+        document, source, spots, overrides, sites, warn=warn, defaults_version=defaults_version, reads_queries=True
+    )
 
 
 def validate(
@@ -71,18 +75,21 @@ def validate(
     *,
     warn: bool = False,
     defaults_version: str | None = defaults.CURRENT,
+    reads_queries: bool = False,
 ) -> FederatedJob:
     """Return the job in a document of plain mappings, lists and scalars, with camelCase names. Raises JobFileError.
 
     spots: positions of the values in `source`, for messages. overrides: fields to change. sites: number of sites to
     put in the place of the listed ones. warn: log the fields that have no value, for a document that a user has written.
     defaults_version: the release whose defaults the job has. If that is not known yet, None gives it the current ones, and
-    leaves `check_defaults` to the caller.
+    leaves `check_defaults` to the caller. reads_queries: a site's query may name a file beside `source`.
     """
     document, spots = overridden(document, spots or {}, overrides)
     if not isinstance(document, dict):
         message = f"got {errors.shown(document)}, expected a mapping with the fields apiVersion, kind, metadata, spec"
         raise JobFileError(source, [Problem(message)])
+    if reads_queries:
+        document = _with_query_texts(document, source)
     if sites is not None:
         document, spots = with_sites(document, spots, sites)
     try:
@@ -100,6 +107,25 @@ def validate(
         for problem in list(empty_fields.warnings(document, spots))[: errors.MAX_PROBLEMS]:
             log.warning("warning: %s", errors.problem_line(source, problem))
     return job
+
+
+def _with_query_texts(document: dict[str, Any], source: str) -> dict[str, Any]:
+    """Return the document with the text of each query that names a file. Raises JobFileError."""
+
+    def complete(site: Any) -> object:
+        match site:
+            case {"query": str(query)} if names_file(query):
+                # The same query has the same digest, whichever system has checked the file out.
+                text = text_of(os.path.relpath(Path(source).resolve().parent / query)).replace("\r\n", "\n")
+                return {**site, "query": text if text.endswith("\n") else f"{text}\n"}
+            case _:
+                return site
+
+    match document:
+        case {"spec": {"sites": list(listed)} as spec}:
+            return {**document, "spec": {**spec, "sites": list(map(complete, listed))}}
+        case _:
+            return document
 
 
 def check_defaults(job: FederatedJob, version: str, source: str, spots: Mapping[FieldPath, Spot]) -> None:

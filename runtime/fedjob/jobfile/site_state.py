@@ -15,7 +15,8 @@ def losses(before: JobSpec, after: JobSpec, *, recreated: bool = False) -> dict[
             continue
         versions = {was.data_version, now.data_version} - {None}  # a job need not name the one that a site has
         (code, secrets), (new_code, new_secrets) = _script(before, now.name), _script(after, now.name)
-        if was.data != now.data or (len(versions) > 1 and not (after.privacy.differential or recreated)):
+        has_other_rows = (was.data, was.query) != (now.data, now.query)
+        if has_other_rows or (len(versions) > 1 and not (after.privacy.differential or recreated)):
             found[now.name] = "other data"
         elif secrets != new_secrets:
             found[now.name] = "other secrets"

@@ -70,7 +70,9 @@ def describe_rehearsal(job: FederatedJob) -> Iterator[str]:
 def _describe_job(spec: SiteJobSpec, sites: Sequence[str]) -> dict[str, Any]:
     given = pin_image(spec).model_dump(mode="json", by_alias=True, exclude_none=True)
     trainer = given["trainer"]
-    entry: dict[str, Any] = {name: given[name] for name in ("data", "dataVersion", "examples") if name in given}
+    entry: dict[str, Any] = {
+        name: given[name] for name in ("data", "dataVersion", "query", "examples") if name in given
+    }
     entry |= {"args": trainer["command"][_LIST_LENGTH:], "env": trainer["env"][_LIST_LENGTH:]}
     trainer |= {"command": trainer["command"][:_LIST_LENGTH], "env": trainer["env"][:_LIST_LENGTH]}
     # Each round waits for all sites, so that the job cannot complete without this one.

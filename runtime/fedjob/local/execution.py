@@ -19,6 +19,7 @@ from .mode import Mode
 from .processes import prepared
 from .run import Run
 from .scripts import PerTaskScripts, PooledScripts, Scripts
+from .snapshots import delete_own_snapshots
 from .supervisor import supervise
 
 
@@ -50,6 +51,13 @@ def execute(run: Run, mode: Mode, trackers: Companion, screen: Console, *, resum
 
     The trackers start once the run holds its directory. Raises FedJobError and KeyboardInterrupt.
     """
+    code = _run_processes(run, mode, trackers, screen, resume=resume)
+    if code == 0:
+        delete_own_snapshots(run)
+    return code
+
+
+def _run_processes(run: Run, mode: Mode, trackers: Companion, screen: Console, *, resume: bool) -> int:
     if isinstance(mode, DebuggedScripts):  # no live view, as a debugger needs the terminal
         with prepared(run, mode, resume=resume):
             trackers.start()

@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import logging
+import os
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ..api import Site
+from ..api.snapshot_orders import SNAPSHOT_FILE
 from ..base.files import exists
 from ..base.text.formatting import names_text
+from ..base.text.sanitize import hide_passwords
 from ..errors import ConfigError
-from .run import Run
+from ..results.series_folder import is_series
+from .run import LocalDatabase, Run
 
 SITES = "sites"
+SNAPSHOTS = "snapshots"
 SPOOLS = Path("state", "aggregators")
 _OUTPUTS = "fedjob-outputs"
+_URL = re.compile(r"[a-z][a-z0-9+]*://", re.I)
 log = logging.getLogger("fedjob.local")
 
 
@@ -33,17 +41,42 @@ def locate_outputs(run: Run, site: str) -> Path:
     return run.folder / SITES / site / _OUTPUTS
 
 
+def parse_data(given: str | os.PathLike[str]) -> Path | LocalDatabase:
+    """Return the file, directory or database that a user names as a dataset."""
+    if isinstance(given, str) and _URL.match(given):
+        return LocalDatabase(given)
+    try:
+        return Path(given).expanduser()  # a shell does not expand `~` in `--data my-data=~/d`
+    except RuntimeError:  # no such user: take `~name` literally
+        return Path(given)
+
+
 def locate_data(run: Run, site: Site) -> Path | None:
     """Return the path of a site's data, None if it names none. Raises ConfigError if the path is missing."""
     if site.data is None:
         return None
     path = run.data.get(site.data)
+    if site.query is not None:
+        return _locate_snapshot(run, site, path)
+    if isinstance(path, LocalDatabase):
+        fix = "add `query: cohort.sql` beside its data"
+        raise ConfigError(f"--data {site.data} is a database, but site {site.name} has no query; {fix}")
     if path is None:
         raise ConfigError(f"site {site.name} needs the data {site.data!r}; set its path with --data {site.data}=PATH")
     with usable(f"--data {site.data}={path}"):
         if exists(path):
             return path.resolve()
     raise ConfigError(f"--data {site.data}={path}: no such file or folder")
+
+
+def _locate_snapshot(run: Run, site: Site, database: Path | LocalDatabase | None) -> Path:
+    """Return the file with the result of a site's query. Sites with the same database and query share it."""
+    if not isinstance(database, LocalDatabase):
+        fix = f"name one with --data {site.data}=URL, such as sqlite:///FILE or postgresql://USER@HOST/DATABASE"
+        raise ConfigError(f"site {site.name} has a query, so it needs a database; {fix}")
+    parent = run.folder.parent if is_series(run.folder.parent) else run.folder
+    key = hashlib.sha256(f"{hide_passwords(database.url)} {site.query}".encode(errors="backslashreplace"))
+    return parent / SNAPSHOTS / key.hexdigest()[:16] / SNAPSHOT_FILE
 
 
 def group_by_data(run: Run) -> dict[Path, list[str]]:

@@ -27,7 +27,7 @@ from ..server.state.job_record import JobRecord
 from ..telemetry.records import METRICS_FILE
 from ..trust.security import certificates, spiffe
 from ..trust.security.certificates import Credentials
-from . import policies, site_folder, workflow_files
+from . import policies, site_folder, snapshots, workflow_files
 from .child import SERVER
 from .mode import SERVER_FILE, Mode
 from .paths import SITES, usable
@@ -218,6 +218,7 @@ def _prepare_attempt(run: Run, mode: Mode, *, awaits_scripts: bool) -> None:
         from . import earlier_runs  # loads numpy
 
         earlier_runs.provide_inputs(run)
+    snapshots.provide_snapshots(run)
     mode.prepare_code(run)
     config = _configure_server(run, _provide_initial_model(run, mode), awaits_scripts=awaits_scripts)
     run.processes = {process.name: process for process in mode.define_processes(run, config)}

@@ -42,6 +42,18 @@ if TYPE_CHECKING:
 _AT_WORK = frozenset({"Waiting", "Downloading", "Training", "Uploading"})
 
 
+@dataclass(frozen=True)
+class LocalDatabase:
+    """A database on which a run's queries work. password: replaces that in the URL.
+
+    is_of_site: the queries are another person's, so the account must pass a site's checks.
+    """
+
+    url: str = field(repr=False)
+    password: str | None = field(default=None, repr=False)
+    is_of_site: bool = False
+
+
 @dataclass
 class Run:
     """A job in its run folder. folder: files for users; its subfolder `state` holds what the server needs to resume."""
@@ -49,7 +61,7 @@ class Run:
     job: FederatedJob
     folder: Path
     source: Path
-    data: Mapping[str, Path]
+    data: Mapping[str, Path | LocalDatabase]
     watched: bool = False  # whether the processes serve metrics at the addresses in targets.json
     policies: Mapping[str, PolicyFile] = field(default_factory=dict)  # by site
     quorum_of_one: bool = False  # whether the run began when the default quorum was 1

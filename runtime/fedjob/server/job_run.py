@@ -46,7 +46,7 @@ class JobRun:
 
     def site_data(self) -> dict[str, SiteData]:
         """Return what the job says about the data of each site that trains."""
-        return {site.name: SiteData(site.data, site.data_version) for site in self.spec.training_sites}
+        return {site.name: SiteData(site.data, site.rows_version) for site in self.spec.training_sites}
 
 
 def new_run(config: ServerConfig, coordinator: Coordinator) -> JobRun:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .tables.schema import Schema
 
 _PACKAGES = {"pandas": "pandas", "pyarrow": "pyarrow", "python_calamine": "python-calamine"}
-_MOST_SCHEMA_BYTES = 16 * 2**20
+MOST_SCHEMA_BYTES = 16 * 2**20
 
 
 def check_arguments(columns: object, text: Sequence[str], schema: object, others: Mapping[str, Any]) -> Options:
@@ -65,9 +65,9 @@ def load_schema(schema: str | os.PathLike[str] | Mapping[str, Any]) -> Schema:
             return build_schema(dict(schema))
     path = Path(schema).expanduser()
     with path.open("rb") as file, _name_errors(path.name):
-        content = file.read(_MOST_SCHEMA_BYTES + 1)
-        if len(content) > _MOST_SCHEMA_BYTES:
-            raise ValueError(f"a schema has at most {_MOST_SCHEMA_BYTES // 2**20} MiB; is this the data file?")
+        content = file.read(MOST_SCHEMA_BYTES + 1)
+        if len(content) > MOST_SCHEMA_BYTES:
+            raise ValueError(f"a schema has at most {MOST_SCHEMA_BYTES // 2**20} MiB; is this the data file?")
         return parse_schema(content, is_yaml=path.suffix.lower() in (".yaml", ".yml"))
 
 

@@ -23,6 +23,7 @@ from .sightings import (
     LedgerSighting,
     PolicySighting,
     Sighting,
+    SnapshotSighting,
     StudySighting,
 )
 
@@ -52,6 +53,8 @@ def of(recorded: Recorded, sighting: Sighting) -> Iterator[News]:
             return of_ledger(recorded, sighting)
         case StudySighting():
             return of_studies(recorded, sighting)
+        case SnapshotSighting():
+            return of_snapshots(recorded, sighting)
         case ArchiveSighting():
             return of_archive(recorded, sighting)
 
@@ -98,6 +101,20 @@ def of_studies(recorded: Recorded, sighting: StudySighting) -> Iterator[News]:
             recorded.studies = {**recorded.studies, each.id: "Withdrawn"}
             facts = {"approver": end.by, "decided": stamp(end.time), "message": end.reason}
             yield News("study", {**identity, "reason": "Withdrawn", **facts})
+
+
+def of_snapshots(recorded: Recorded, sighting: SnapshotSighting) -> Iterator[News]:
+    """Yield an entry when a snapshot is taken and when it is deleted, and update `recorded`."""
+    for each in sighting.snapshots:
+        identity = {"job": each.job, "jobUID": each.job_uid, "site": each.site}
+        facts = {**identity, "data": each.data, "query": each.query, "snapshot": each.digest}
+        is_recorded = each.id in recorded.snapshots
+        if each.rows is not None and each.state != "Deleted" and not is_recorded:
+            recorded.snapshots = (*recorded.snapshots, each.id)
+            yield News("snapshot", {"reason": "Taken", **facts, "rows": each.rows, "claim": each.claim})
+        elif each.state == "Deleted" and is_recorded:
+            recorded.snapshots = tuple(other for other in recorded.snapshots if other != each.id)
+            yield News("snapshot", {"reason": "Deleted", **facts})
 
 
 def of_job(recorded: Recorded, job: JobSighting) -> Iterator[News]:

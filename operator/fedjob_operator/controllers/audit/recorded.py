@@ -33,6 +33,7 @@ class Recorded:
 
     policy: the policy's version. parts: digests of its fields. ledger: hash of the ledger's last entry.
     archive: the last archive. jobs: records by `key_of` a SiteJob's UID. studies: the last reason of each, by ID.
+    snapshots: the IDs of those that were taken, and not deleted.
     """
 
     policy: str = ""
@@ -42,6 +43,7 @@ class Recorded:
     full: bool = False
     jobs: MutableMapping[str, JobRecord] = field(default_factory=dict)
     studies: Mapping[str, str] = field(default_factory=dict)
+    snapshots: tuple[str, ...] = ()
 
 
 class _Stored(BaseModel):
@@ -53,6 +55,7 @@ class _Stored(BaseModel):
     anchors: dict[str, str] = {}
     reports: dict[str, str] = {}
     studies: dict[str, str] = {}
+    snapshots: tuple[str, ...] = ()
     runs: dict[str, dict[_RunFact, str | int]] = {}
     full: bool = False
     ledger: str = ""
@@ -76,6 +79,7 @@ def dumps(recorded: Recorded, since: int | None) -> str:
         reports={key: job.report for key, job in jobs.items() if job.report},
         runs={key: dict(job.run) for key, job in jobs.items() if job.run},
         studies=dict(recorded.studies),
+        snapshots=recorded.snapshots,
         full=recorded.full,
         ledger=recorded.ledger,
         archive=recorded.archive,
@@ -96,5 +100,7 @@ def loads(text: str) -> tuple[Recorded, int | None]:
         )
         for key in (*stored.decisions, *stored.anchors, *stored.runs)
     }
-    recorded = Recorded(stored.policy, stored.parts, stored.ledger, stored.archive, stored.full, jobs, stored.studies)
+    recorded = Recorded(
+        stored.policy, stored.parts, stored.ledger, stored.archive, stored.full, jobs, stored.studies, stored.snapshots
+    )
     return recorded, stored.since

@@ -11,6 +11,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from fedjob.api import SiteJobSpec
+from fedjob.api.v1alpha1.database import digest_query
 from fedjob.base import earlier_messages
 from fedjob.trust.approvals.register import StudyApproval
 from fedjob.trust.approvals.scope import pin_image
@@ -22,13 +23,19 @@ from fedjob.trust.policy.approval import assignment_digest
 from ... import names
 from ...resources.observed import BatchJob, ObservedSite, Raw, condition, stamp
 from ...resources.plan import Plan
+from ...resources.snapshots import Snapshot
 from ..common.conditions import TRUE
 
 Facts = Mapping[str, Any]
 _BY_A_RULE = ("Accepted", "NeedsApproval")
 UNRECORDED = "the site's audit log cannot record the start; see the condition Audited of its SitePolicy"
 _REPLACED = "Replaced"
-_ROUTINE = ("Pending", "FetchingBase", "Running")  # their messages tell of a start, or repeat the last failure
+_ROUTINE = (
+    "Pending",
+    "Querying",
+    "FetchingBase",
+    "Running",
+)  # their messages tell of a start, or repeat the last failure
 _NUMBER = re.compile(r"[\d.]+")
 
 
@@ -59,6 +66,13 @@ class StudySighting:
     """The approvals in a site's register of studies."""
 
     approvals: tuple[StudyApproval, ...]
+
+
+@dataclass(frozen=True)
+class SnapshotSighting:
+    """The results of queries in a site's register of snapshots."""
+
+    snapshots: tuple[Snapshot, ...]
 
 
 @dataclass(frozen=True)
@@ -110,7 +124,15 @@ class ArchiveSighting:
     archive: Archive
 
 
-Sighting = JobSighting | DeletionSighting | PolicySighting | LedgerSighting | StudySighting | ArchiveSighting
+Sighting = (
+    JobSighting
+    | DeletionSighting
+    | PolicySighting
+    | LedgerSighting
+    | StudySighting
+    | SnapshotSighting
+    | ArchiveSighting
+)
 
 
 def of_policy(raw: Raw | None) -> PolicySighting:
@@ -176,6 +198,8 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
     identity = {"job": job["name"], "jobUID": job["uid"], "site": spec["site"]}
     asked = {"digest": _assignment_digest(spec), "image": trainer.get("image"), "data": spec.get("data")}
     asked |= {name: spec[name] for name in ("base", "inputs") if name in spec}
+    if "query" in spec:
+        asked["query"] = digest_query(spec["query"])
     if StoredJob(raw).study_approval and asked["digest"]:
         asked["image"] = pin_image(StoredJob(raw).spec).trainer.image
     decision = None
@@ -188,6 +212,8 @@ def of_job(seen: ObservedSite, plan: Plan) -> JobSighting:
         decision |= _find_times(StoredJob(raw))
     claim = raw["status"].get("auditClaim") or _claim(policy.get("spec") or {})
     start = {"attempt": job["attempt"], **asked, "claim": claim}
+    if seen.snapshot is not None:
+        start["snapshot"] = seen.snapshot.digest
     return JobSighting(metadata["uid"], identity, decision, start, _runs(seen, plan), _find_report(seen, plan))
 
 

@@ -22,7 +22,7 @@ _OF_SERVER: Final[dict[str, Any]] = {
     "start_deadline_seconds": True,
     "start_when": True,
     "failure_policy": {"default_quorum", "on_quorum_lost", "quorum_timeout_seconds", "site_lost_seconds"},
-    "sites": {"__all__": {"name", "required", "data", "data_version"}},
+    "sites": {"__all__": {"name", "required", "data", "data_version", "query"}},
     "tracking": True,
     "tracked_parameters": True,
 }
@@ -31,6 +31,7 @@ _OF_CLIENT: Final[dict[str, Any]] = {
     "scheduling": True,
     "data": True,
     "data_version": True,
+    "query": True,
     "inputs": True,
     "server_lost_seconds": True,
 }

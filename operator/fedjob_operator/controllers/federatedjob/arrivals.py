@@ -1,6 +1,6 @@
 """Sites whose scripts are on their way: for how long a job waits for them with all its pods.  PURE
 
-    no node ──► image, volumes ──► base model ──► script runs ──► result
+    no node ──► query ──► image, volumes ──► base model ──► script runs ──► result
 
 An autoscaler removes a node as soon as its pod is gone. If a job gave up one site's pod while another site's node is
 coming, the two would take turns forever. So the job keeps its pods and pauses its deadlines while each site that it
@@ -35,6 +35,7 @@ _DEFAULT_START_DEADLINE_SECONDS: Final = JobSpec.model_fields["start_deadline_se
 class _Stage(Enum):
     NODE = auto()
     POD = auto()
+    QUERY = auto()
     BASE_MODEL = auto()
     OTHER = auto()  # a fault, or a script that runs
 
@@ -45,6 +46,7 @@ _STAGE_BY_REASON: Final = {
     **dict.fromkeys(("Pending", "Restarting", "OOMKilled", "Evicted"), _Stage.POD),
     # After a preemption these pass by themselves: the old node has the volume, or the new one still lacks its runtime.
     **dict.fromkeys(("NodeLost", "MountFailed", "PodSetupFailed", "ImagePull"), _Stage.POD),
+    "Querying": _Stage.QUERY,
     "FetchingBase": _Stage.BASE_MODEL,
 }
 

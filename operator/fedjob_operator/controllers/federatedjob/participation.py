@@ -21,7 +21,7 @@ _MOST_NAMED = 8
 _MESSAGE_CHARACTERS = 400
 # The script runs, starts or has ended: such a site is absent only if it misses rounds.
 _UNDER_WAY = frozenset({
-    "FetchingBase", NODE_IS_COMING,
+    "FetchingBase", "Querying", NODE_IS_COMING,
     "", "Accepted", "NotStarted", "Pending", "Running", "Restarting", "OOMKilled", "Evicted", "Suspended", "Finished",
     "Succeeded", "JobEnded", "BatchJobs",
 })  # fmt: skip

@@ -13,9 +13,9 @@ from ...resources.plan import Create, Delete, Manifest
 from ..common import refused, settings_digest
 from ..common.diff import differing
 from ..common.run import previous_run_alive
-from . import peer_key, restrictions
+from . import peer_key, query_run, restrictions
 from .context import Context
-from .manifests import base_model, state, stopping
+from .manifests import base_model, query, state, stopping
 from .manifests import client as manifests
 from .script_run import Script
 
@@ -23,6 +23,8 @@ from .script_run import Script
 def update_supporting_objects(context: Context) -> tuple[Manifest, ...]:
     """Return the objects that a run needs, as far as they are missing or outdated."""
     wanted = manifests.supporting_objects(context.client)
+    if context.spec.query is not None:
+        wanted += query.supporting_objects(context.client)
     if _has_pod_under_other_restrictions(context):
         # That pod must not start on its data with the noise of another assignment.
         wanted = [manifest for manifest in wanted if manifest["kind"] != names.CONFIG_MAP.name]
@@ -99,7 +101,7 @@ def _has_other_restrictions(context: Context, job: BatchJob) -> bool:
 
 def delete_active(seen: ObservedSite) -> tuple[Delete, ...]:
     """Return the deletion of the Jobs that may have a pod."""
-    return _delete(seen, (job for job in seen.jobs if _may_have_pod(job)))
+    return (*_delete(seen, (job for job in seen.jobs if _may_have_pod(job))), *query_run.delete_jobs(seen))
 
 
 def close_network(seen: ObservedSite) -> tuple[Manifest, ...]:

@@ -16,7 +16,7 @@
       │
     data with a budget, and not charged yet? ──► no pods, and the charge
       │
-    run the script, and restart it
+    run the job's query if it has one, then the script, and restart that
 
 `acceptance` asks the site's policy, and `phases` has the plan for each answer above.
 """
@@ -71,6 +71,8 @@ def _plan_assignment(seen: ObservedSite, now: datetime, settings: Settings, trus
     decision = acceptance.check_containers(decision, spec, settings.containers)
     if decision.quote is not None and seen.ledger is None:
         return NOTHING  # reading the ledger queues the SiteJob
+    if spec.query is not None and seen.snapshots is None:
+        return NOTHING  # the next reconcile reads them
     coverage = studies.apply_approvals(seen, spec, decision, now)
     decision = coverage.decision
     seen = replace(seen, decided_by=decided_by(coverage), signed_by=signed_by(decision), cost=cost(decision))
@@ -129,6 +131,7 @@ def _describe_client(
         lacks_shell=any(diagnosis.lacks_shell(pod.words) for pod in seen.pods if not pod.live),
         own_claims=job_claims.describe_claims(policy, spec, owner.namespace),
         given_policy=given_policy,
+        snapshot=seen.snapshot,
     )
 
 

@@ -41,7 +41,10 @@ _AT_THE_SITE: Final = "the site's administrator can read why"
 def as_told(seen: ObservedSite, spec: SiteJobSpec, policy: PolicySpec) -> ObservedSite:
     """Return the snapshot with only those messages of its pods that may leave the site."""
     level = policy.choose_last_words(spec.privacy) if seen.is_audited else "ExitCode"
-    return replace(seen, pods=tuple(_release(pod, spec, policy, level) for pod in seen.pods))
+    pods = tuple(_release(pod, spec, policy, level) for pod in seen.pods)
+    # Of a query's pod that has ended, `query_run` reports only the exit code.
+    query_pods = tuple(_release(pod, spec, policy, level) if pod.live else pod for pod in seen.query_pods)
+    return replace(seen, pods=pods, query_pods=query_pods)
 
 
 def _release(pod: Pod, spec: SiteJobSpec, policy: PolicySpec, level: str) -> Pod:

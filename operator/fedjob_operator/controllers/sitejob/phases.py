@@ -16,7 +16,7 @@ from ...resources.observed import ObservedSite, condition, is_of_complete_job
 from ...resources.plan import NOTHING, Plan
 from ..common import refused, sidecars
 from ..common.conditions import FALSE, TRUE, State, present
-from . import client_jobs, job_claims, progress, script_run, status
+from . import client_jobs, job_claims, progress, query_run, script_run, status
 from .client_certificate import CertificateStep
 from .context import Context
 from .script_run import NOT_STARTED, SiteStep
@@ -62,7 +62,7 @@ def plan_uncounted(seen: ObservedSite, waiting: State, counting: Register, now: 
 
 def plan_unaccepted(seen: ObservedSite, accepted: State, now: datetime) -> Plan:
     """Return the plan for an assignment that the site has not accepted. accepted: the condition that says why."""
-    may_run = bool(client_jobs.delete_active(seen)) or any(pod.live for pod in seen.pods)
+    may_run = bool(client_jobs.delete_active(seen)) or any(pod.live for pod in (*seen.pods, *seen.query_pods))
     running = State(FALSE, STOPPING) if may_run else NOT_STARTED
     stopped = _stop_pods(seen, script_run.halt(seen, running), accepted, now)
     if stopped.delete:
@@ -139,10 +139,11 @@ def plan_running(context: Context, certificate: CertificateStep) -> Plan:
     """Return the plan for a script that should run."""
     seen = context.seen
     before = script_run.recall(seen)
-    step = script_run.step(before, seen, context.spec, context.now)
-    step = replace(step, running=job_claims.add_remedy(step.running, seen.pods, context.client.own_claims))
+    query = query_run.step(context, script_run.step(before, seen, context.spec, context.now))
+    jobs, pods = (*seen.jobs, *seen.query_jobs), (*seen.pods, *seen.query_pods)
+    step = replace(query.script, running=job_claims.add_remedy(query.script.running, pods, context.client.own_claims))
     # A pod may be stuck because a claim was deleted, or has a class that the site has corrected since.
-    needs_claims = step.start or any(refused.is_stuck(job, seen.pods) for job in seen.jobs)
+    needs_claims = step.start or query.create or any(refused.is_stuck(job, pods) for job in jobs)
     is_new_attempt = before.attempt != context.spec.job.attempt
     return replace(
         status.compose(seen, step, context.accepted, context.now, run_stops=is_new_attempt),
@@ -150,7 +151,9 @@ def plan_running(context: Context, certificate: CertificateStep) -> Plan:
         claims=context.client.own_claims if needs_claims else (),
         apply=client_jobs.update_supporting_objects(context),
         create=client_jobs.create_run(context, step.script.run, is_first=before.run == 0) if step.start else (),
-        delete=client_jobs.delete_obsolete(context, step.script),
+        helpers=query.create,
+        delete=(*client_jobs.delete_obsolete(context, step.script), *query.delete),
+        snapshots=query.register,
         again=certificate.again if step.again is None else min(certificate.again, step.again),
     )
 

@@ -20,6 +20,7 @@ _QUIET: Final = frozenset(
         "NotStarted",
         "NotFinished",
         "Pending",
+        "Querying",
         "Stopping",
         "Suspended",
         "Finished",

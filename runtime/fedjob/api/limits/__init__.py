@@ -10,6 +10,7 @@ from . import (
     catalogs,
     connections,
     console,
+    databases,
     hub,
     jobs,
     policies,
@@ -25,6 +26,7 @@ from .bases import *  # noqa: F403
 from .catalogs import *  # noqa: F403
 from .connections import *  # noqa: F403
 from .console import *  # noqa: F403
+from .databases import *  # noqa: F403
 from .hub import *  # noqa: F403
 from .jobs import *  # noqa: F403
 from .limit import Limit as Limit
@@ -45,6 +47,7 @@ _SUBJECTS = (
     jobs,
     bases,
     steps,
+    databases,
     rehearsals,
     workflows,
     reports,

@@ -11,6 +11,7 @@ from pydantic import Field, field_validator
 
 from fedjob.api.limits import BASE_BYTES_PER_SECOND, CODE_BYTES
 from fedjob.api.v1alpha1.base_model import Base
+from fedjob.api.v1alpha1.database import Query, digest_query, names_file
 from fedjob.api.v1alpha1.defects import Acceptances
 from fedjob.api.v1alpha1.fields import (
     MAX_ROUND_SECONDS,
@@ -244,6 +245,12 @@ class Site(Part):
         description="Version of the training data. The site trains only while its policy names this version. "
         "Default: any.",
     )
+    query: Query | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="SQL that selects the rows if the data is a database: one SELECT, or for fedjob's commands the name "
+        "of a .sql file beside the job file. FEDJOB_DATA is then a Parquet file with its result. Default: none.",
+    )
     examples: int | None = Field(
         default=None,
         ge=1,
@@ -274,6 +281,12 @@ class Site(Part):
         "other site receives it. Default: none.",
     )
 
+    @property
+    def rows_version(self) -> str | None:
+        """What tells the site's rows from others of the same data, in records: its dataVersion and its query."""
+        of_query = self.query and f"query:{digest_query(self.query)[:12]}"
+        return " ".join(filter(None, (self.data_version, of_query))) or None
+
     @field_validator("evaluate_only")
     @classmethod
     def _unset_if_false(cls, value: bool | None) -> bool | None:
@@ -286,6 +299,10 @@ class Site(Part):
             )
         if self.data_version is not None and self.data is None:
             yield Broken(("dataVersion",), self.data_version, "a version only together with data")
+        if self.query is not None and self.data is None:
+            yield Broken(("data",), None, "the name of the site's database, as the site has a query")
+        if self.query is not None and names_file(self.query):
+            yield Broken(("query",), self.query, "the SQL itself; `fedjob submit` and `fedjob manifest` read the file")
         if self.evaluate_only and self.required:
             yield Broken(("required",), True, "false with evaluateOnly: the site takes part in no round")
         if self.evaluate_only and self.examples is not None:

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal, override
 from pydantic import Field
 
 from fedjob.api.v1alpha1.budget import MOST_BUDGETS, BudgetStatus, PrivacyBudget
+from fedjob.api.v1alpha1.database import Database
 from fedjob.api.v1alpha1.defects import ProtectionReason
 from fedjob.api.v1alpha1.fields import (
     AnnotationValue,
@@ -417,7 +418,7 @@ class DirectPeers(Part):
 
 
 class DataVolume(Part):
-    """A volume with data of the site, and the name that jobs use for it."""
+    """A volume or a database with data of the site, and the name that jobs use for it."""
 
     name: DnsLabel = Field(description="Name that jobs use in spec.sites[].data.")
     version: DataVersion | None = Field(
@@ -425,11 +426,20 @@ class DataVolume(Part):
         description="Version of the data, such as v3, which a job may require in spec.sites[].dataVersion. "
         "Default: none.",
     )
-    claim: DnsName = Field(description="PersistentVolumeClaim in the policy's namespace.")
+    claim: DnsName | None = Field(
+        default=None,
+        description="PersistentVolumeClaim in the policy's namespace. Required, unless database names a server.",
+    )
+    database: Database | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="Database with the data. A job then needs a query, and its script gets only the result. It needs "
+        "storage or pods.stateClaim. Default: scripts mount the claim.",
+    )
     budget: DnsLabel | None = Field(
         default=None,
         description="Name in spec.budgets. Only jobs with differential privacy may then use the data, and each is "
-        "charged. All entries with the same claim have the same budget. Default: none.",
+        "charged. All entries with the same claim or database have the same budget. Default: none.",
     )
     sub_path: str | None = Field(
         default=None,
@@ -467,6 +477,20 @@ class DataVolume(Part):
         "Default: ownership and permissions stay as they are.",
     )
 
+    @property
+    def source(self) -> str:
+        """What has the records: the claim, or the database's address. Entries with one source share a budget."""
+        return self.claim or (self.database.address if self.database else "")
+
+    def _broken_rules(self) -> Iterator[Broken]:
+        has_server = self.database is not None and not self.database.is_file
+        if self.claim is None and not has_server:
+            yield Broken(("claim",), None, "the claim with the files, or else database with the URL of a server")
+        if self.claim is not None and has_server:
+            yield Broken(("claim",), self.claim, "no claim, as database.url names a server")
+        if self.database is not None and not self.read_only:
+            yield Broken(("readOnly",), False, "true for a database")
+
 
 class CatalogEntry(Part):
     """The description of a dataset, for the authors of jobs."""
@@ -483,7 +507,8 @@ class CatalogEntry(Part):
         alias="schema",
         max_length=65_536,
         title="the text of a schema.json, such as a block after `schema: |`",
-        description="Frictionless Table Schema, as JSON text. Default: none.",
+        description="Frictionless Table Schema, as JSON text. For a database, a Data Package with the schemas of its "
+        "tables, as `fedjob data schema URL` prints it. Default: none.",
     )
 
 
@@ -634,8 +659,8 @@ class Rule(Part):
     inline_code: Literal["Deny", "Allow"] = Field(
         default="Deny",
         description="Whether a job may bring its own code. Deny: only code in the image runs; the job must "
-        "have no files (spec.trainer.files), and its command must match one of commands. Allow: the job may "
-        "have files.",
+        "have no files (spec.trainer.files) and no query, and its command must match one of commands. Allow: the job may "
+        "have both.",
     )
     commands: tuple[CommandPattern, ...] | None = Field(
         default=None,
@@ -736,7 +761,7 @@ class PolicySpec(Part):
         default=(),
         strict=False,
         max_length=256,
-        description="Data volumes of the site, each name once. Hubs see only names and versions.",
+        description="Datasets of the site, each name once. Hubs see only names and versions.",
     )
     catalog: tuple[CatalogEntry, ...] = Field(
         default=(),
@@ -796,10 +821,11 @@ class PolicySpec(Part):
         yield from repeated([variable.name for variable in self.pods.env], ("pods", "env"), "variable")
         bases = self.bases or SiteBases()
         for field, claim in (("audit", self.audit.claim), ("outputs", self.outputs.claim), ("bases", bases.claim)):
-            if any(volume.claim == claim for volume in self.data):
+            if claim is not None and any(volume.claim == claim for volume in self.data):
                 yield Broken((field, "claim"), claim, "a claim that is not in data, which scripts can mount")
         yield from self._broken_state_rules()
         yield from self._broken_budget_rules()
+        yield from self._broken_database_rules()
 
     def choose_last_words(self, privacy: Privacy) -> LastWords:
         """Return the value of limits.exchange.lastWords that holds for a job."""
@@ -821,7 +847,7 @@ class PolicySpec(Part):
             yield Broken(field, None, f"a claim with secureAggregation: Required, unless storage is set; {why}")
         elif self.budgets and not has_volume:
             yield Broken(field, None, "a claim with budgets, unless storage is set; clients count their rounds there")
-        if self.budgets and any(volume.claim == claim for volume in self.data):
+        if self.budgets and claim is not None and any(volume.claim == claim for volume in self.data):
             yield Broken(field, claim, "a claim that is not in data, with budgets: it holds state without noise")
 
     def _broken_budget_rules(self) -> Iterator[Broken]:
@@ -830,8 +856,8 @@ class PolicySpec(Part):
         for at, volume in enumerate(self.data):
             if volume.budget not in (None, *budgets):
                 yield Broken(("data", at, "budget"), volume.budget, "the name of an entry of budgets")
-            elif (other := first.setdefault(volume.claim, volume)).budget != volume.budget:
-                same = f"{other.budget or 'no value'}, as in {other.name}, which has the same claim"
+            elif (other := first.setdefault(volume.source, volume)).budget != volume.budget:
+                same = f"{other.budget or 'no value'}, as in {other.name}, which has the same {'claim' if volume.claim else 'database'}"
                 yield Broken(("data", at, "budget"), volume.budget, same)
         for at, rule in enumerate(self.rules):
             reached = [each.name for each in self.data if each.budget and (rule.data is None or each.name in rule.data)]
@@ -839,6 +865,19 @@ class PolicySpec(Part):
                 why = f"the rule allows {reached[0]}, which has a budget, and a script can bypass the noise"
                 allowed = f"Manual, or digests for all images and inlineCode: Deny: {why}"
                 yield Broken(("rules", at, "approval"), rule.approval, allowed)
+
+    def _broken_database_rules(self) -> Iterator[Broken]:
+        databases = [entry.database for entry in self.data if entry.database is not None]
+        field, claim = ("pods", "stateClaim"), self.pods.state_claim
+        if databases and claim is None and self.storage is None:
+            yield Broken(field, None, "a claim with a database, unless storage is set; it holds the results of queries")
+        if databases and claim is not None and any(entry.claim == claim for entry in self.data):
+            yield Broken(field, claim, "a claim that is not in data, with a database: it holds the results of queries")
+        passwords = {database.password_secret for database in databases}
+        for number, rule in enumerate(self.rules):
+            for at, name in enumerate(rule.secrets):
+                if name in passwords:
+                    yield Broken(("rules", number, "secrets", at), name, "a Secret without a database's password")
 
 
 class PodDefaults(Part):

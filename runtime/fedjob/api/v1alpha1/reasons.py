@@ -631,6 +631,8 @@ JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
 }
 
 STOPPING: Final = "Stopping"
+QUERYING: Final = "Querying"
+DATABASE_UNAVAILABLE: Final = "DatabaseUnavailable"
 BACKS_OFF: Final = "RestartBudgetExhausted"
 CUT_OFF: Final = "ScriptCutOff"
 CUT_OFF_MESSAGE: Final = "the script was stopped a minute after the job completed, so its outputs may be incomplete"
@@ -692,6 +694,12 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
                 "Wait for the site's other jobs, or ask its administrator for more room.",
                 promise="The site retries at least every five minutes.",
             ),
+            QUERYING: Reason("The site runs the job's query on its database, or verifies the result that it has."),
+            DATABASE_UNAVAILABLE: Reason(
+                "The site cannot reach its database, cannot log in, or does not trust the account's rights.",
+                "Wait, or ask the site's administrator to read the log of the query's pod.",
+                promise="The site retries at least every five minutes.",
+            ),
             "GpuUnusable": Reason(
                 "The script has stopped before it trained, because it cannot use the GPU that it was given.",
                 "Follow the message, or the end of the script's log at the site.",
@@ -735,6 +743,10 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             "BaseUnavailable": Reason(
                 "The script has not started, because the site cannot provide the job's base model or inputs.",
                 "Correct what the message names, then resume the job.",
+            ),
+            "QueryFailed": Reason(
+                "The script has not started, because the site has no result of the job's query.",
+                "Correct the query, then `fedjob submit job.yaml --resume`. The database's own message stays at the site.",
             ),
             "SiteFailedByRule": Reason(
                 "A rule of the job's failurePolicy removed the site from the job; the message names it.",

@@ -7,6 +7,7 @@ from pydantic import Field
 from fedjob.api.v1alpha1.base_model import AssignedBase
 from fedjob.api.v1alpha1.budget import JobCost
 from fedjob.api.v1alpha1.conditions import Status
+from fedjob.api.v1alpha1.database import Query
 from fedjob.api.v1alpha1.defects import Acceptances
 from fedjob.api.v1alpha1.fields import (
     Address,
@@ -183,6 +184,11 @@ class SiteJobSpec(Part):
     )
     data_version: DataVersion | None = Field(
         default=None, description="Version that the training data must have. Default: any."
+    )
+    query: Query | None = Field(
+        default=None,
+        exclude_if=lambda value: value is None,
+        description="SQL that selects the rows, if the training data is a database. Default: none.",
     )
     examples: int | None = Field(
         default=None, ge=1, le=2**53, description="Declared number of records at the site, for privacy.differential."

@@ -12,6 +12,7 @@ import re
 _LINE_END = re.compile(r"(?:(?<![ \t])[ \t]+)?[\n\r\v\f\x1c-\x1e\x85\u2028\u2029]+[ \t]*")
 # Printable according to Python, yet invisible: fillers, joiners and selectors without a glyph.
 _INVISIBLE = frozenset("\u034f\u115f\u1160\u17b4\u17b5\u180b\u180c\u180d\u180f\u3164\uffa0")
+_PASSWORD_IN_URL = re.compile(r"(?P<before>://[^:/@\s]*:).*(?=@)|(?P<name>[?&](?:password|passwd|pwd)=)[^&\s]*", re.I)
 _SPACES = frozenset("\t\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u202f\u205f\u3000")
 
 
@@ -52,3 +53,8 @@ def _shown(character: str) -> str:
 def legible(text: str) -> str:
     """A text as it can travel: half a surrogate pair, as in a file's name that is no UTF-8, is written as its escape."""
     return text.encode("utf-8", "backslashreplace").decode()
+
+
+def hide_passwords(text: str) -> str:
+    """Return a text, such as an argument of a command, with a placeholder for the password in each URL."""
+    return _PASSWORD_IN_URL.sub(r"\g<before>\g<name>PASSWORD", text)

@@ -14,7 +14,7 @@ from ...base.text.formatting import plural
 from ...base.text.reveal import split_lines
 from ...trust.approvals.changes import ChangedFile, Changes, Precedent
 from ...trust.approvals.cost import Cost
-from ...trust.approvals.review import Code, Data, Input, Resources, Review, Variable
+from ...trust.approvals.review import Code, Data, File, Input, Resources, Review, Variable
 from ...trust.approvals.state import ACCEPTED, DENIED, NEEDS_APPROVAL, UNKNOWN, Decided, State, Submitter
 from ...trust.approvals.study import Description
 from ...trust.policy.budgets import rounded_up, shown
@@ -62,6 +62,7 @@ def _add_step(page: Page, review: Review, *, has_study: bool) -> None:
     _add_changes(page, review.state.decided, review.changes)
     _add_precedent(page, review.precedent)
     _add_code(page, review.code, has_study=bool(review.study_approval and review.study_approval.is_pinned))
+    _add_query(page, review.data.query if review.data else None)
     _add_base(page, review.base)
     _add_inputs(page, review.inputs)
     _add_access(page, review)
@@ -281,6 +282,18 @@ def _format_word(word: str) -> str:
     return word if _PLAIN_WORD.fullmatch(word) else json.dumps(word, ensure_ascii=False)
 
 
+def _add_query(page: Page, query: File | None) -> None:
+    """Add the whole query even to the summary, as it decides which records the script gets."""
+    if query is None:
+        return
+    page.add_heading("Query, which the site runs on its database")
+    for line_number, line in enumerate(split_lines(query.text), 1):
+        page.add_code(" ", line_number, line)
+    if query.hidden_characters:
+        hidden = plural(query.hidden_characters, "invisible or control character")
+        page.add_row("WARNING", f"the query has {hidden}, shown as <U+...>")
+
+
 def _add_base(page: Page, base: Base | None) -> None:
     if base is None:
         return
@@ -326,9 +339,11 @@ def _describe_reference(variable: Variable) -> str:
 def _describe_data(data: Data | None, *, is_policy_known: bool) -> str:
     if data is None:
         return "none of the site's data volumes"
+    version = f", version {data.version}" if data.version else ""
+    if data.database is not None:
+        return f"{data.name}{version}: only the result of the query, from {data.database}"
     if data.claim is None:
         return f"{data.name}, which the policy does not have" if is_policy_known else data.name
-    version = f", version {data.version}" if data.version else ""
     folder = f"folder {data.sub_path} of " if data.sub_path else ""
     access = "WRITABLE" if data.is_writable else "read-only"
     volume = data.folder or f"the volume claim {data.claim}"

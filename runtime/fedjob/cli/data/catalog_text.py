@@ -25,7 +25,7 @@ def describe_sites(catalogs: Sequence[Catalog]) -> Iterator[str]:
     rows = [["SITE", "DATA", "VERSION", "COLUMNS", "DESCRIPTION"]]
     for catalog in catalogs:
         for data in catalog.data.values():
-            columns = str(len(data.schema["fields"])) if data.schema else ""
+            columns = str(len(describe_columns(data.schema))) if data.schema else ""
             rows.append([catalog.site, data.name, data.version, columns, one_line(data.description, 60)])
         if not catalog.data:
             rows.append([catalog.site, "<not published>", "", "", ""])

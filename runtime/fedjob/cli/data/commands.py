@@ -109,7 +109,12 @@ def check(
 @app.command("schema", epilog=EXIT_CODES)
 def draft(
     ctx: typer.Context,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="CSV, Excel or Parquet file.", show_default=False)],
+    source: Annotated[
+        str,
+        typer.Argument(
+            metavar="FILE", help="CSV, Excel or Parquet file, or the URL of a database.", show_default=False
+        ),
+    ],
     missing: file_options.Missing = None,
     not_missing: file_options.NotMissing = None,
     decimal: file_options.Decimal = None,
@@ -125,8 +130,16 @@ def draft(
 
     The draft's ranges and categories describe this file alone. Edit it before other sites get it.
 
+    For a database, it prints the names and types of the columns that the account may read, and reads no row.
+
     Example: `fedjob data schema patients.csv > schema.json`
     """
+    from ...local.paths import parse_data
+
+    file = parse_data(source)
+    if not isinstance(file, Path):
+        _draft_database(source)
+        return
     with _exit_on_error("fedjob data schema"):
         from ...tabular.tables.drafting import draft_schema, write_schema
 
@@ -145,6 +158,15 @@ def draft(
         )
 
 
+def _draft_database(url: str) -> None:
+    from .databases import draft_package
+
+    with _exit_on_error("fedjob data schema"):
+        text, count = draft_package(url)
+    emit(text)
+    say_error(f"Drafted {plural(count, 'table')}. Before you publish them, delete those that authors should not see.")
+
+
 app.command(epilog=catalog.EXIT_CODES)(catalog.catalog)
 
 
@@ -155,6 +177,14 @@ def mock(
     ] = None,
     published: Annotated[
         str, typer.Option("--from", metavar="SITE/DATA", help="Use the schema in a site's catalog.", show_default=False)
+    ] = "",
+    into: Annotated[
+        str,
+        typer.Option(
+            metavar="URL",
+            help="For a database's schemas: create its tables here, such as sqlite:///mock.db.",
+            show_default=False,
+        ),
     ] = "",
     rows: Annotated[int, typer.Option(min=1, help="Number of rows.")] = 200,
     seed: Annotated[int, typer.Option(min=0, help="Seed. The same seed gives the same rows.")] = 0,
@@ -170,6 +200,8 @@ def mock(
     Each column is drawn independently within its constraints. The rows test a script, not a model.
 
     Example: `fedjob data mock schema.json > patients.csv`
+
+    For a site's database: `fedjob data mock --from hospital-a/omop --into sqlite:///mock.db`
     """
     site, _, data = published.partition("/")
     if bool(schema) == bool(published) or (published and not data):
@@ -181,6 +213,16 @@ def mock(
         return await find_schema(cluster, site, data)
 
     source = schema or from_cluster(kubeconfig, context, namespace, fetch, "")
+    if into:
+        from .databases import create_mock_database, read_tables
+
+        with _exit_on_error("fedjob data mock"):
+            tables = read_tables(source)
+            create_mock_database(into, tables, rows, seed, missing_rate)
+        say_error(f"Created {plural(len(tables), 'table')} with {plural(rows, 'row')} each.")
+        return
+    if isinstance(source, Mapping) and "fields" not in source:
+        refuse(f"{published} is a database; create its tables with --into URL, such as --into sqlite:///mock.db")
     with _exit_on_error("fedjob data mock"):
         from ...tabular.tables.mock import draw_table
 

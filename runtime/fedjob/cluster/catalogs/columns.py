@@ -7,18 +7,22 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from ...base.text.sanitize import one_line
+from ...trust.policy.publication import list_tables
 
 HEADINGS: Final = ("Column", "Type", "Values", "Description")
 _CELL_BYTES = 200
 
 
 def describe_columns(schema: Mapping[str, Any]) -> list[list[str]]:
-    """Return a row for each field. Apart from its name, any property may have any type."""
+    """Return a row for each field, in a database as TABLE.FIELD. Apart from names, a property may have any type."""
+    tables = {f"{name}.": table for name, table in list_tables(schema).items()} or {"": schema}
     rows = []
-    for field in schema["fields"]:
-        values = "; ".join(_describe_values(field, schema.get("primaryKey")))
-        cells = field["name"], field.get("type", "string"), values, field.get("description") or field.get("title") or ""
-        rows.append([one_line(_write(cell), _CELL_BYTES) for cell in cells])
+    for prefix, table in tables.items():
+        for field in table["fields"]:
+            values = "; ".join(_describe_values(field, table.get("primaryKey")))
+            description = field.get("description") or field.get("title") or ""
+            cells = prefix + field["name"], field.get("type", "string"), values, description
+            rows.append([one_line(_write(cell), _CELL_BYTES) for cell in cells])
     return rows
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from ...api.v1alpha1.catalog import CatalogSpec, PublishedData, PublishedRule
 from ...api.v1alpha1.names import SITE_CATALOG
 from ...base.text.formatting import names_text
-from ...trust.policy.publication import parse_table_schema
+from ...trust.policy.publication import parse_published_schema
 from ..client import Connection
 from ..errors import ApiFailure, ClusterError
 from .records import Catalog, Dataset, SiteRule
@@ -86,7 +86,7 @@ def list_images(rule: PublishedRule) -> Iterator[str]:
 
 def _describe_dataset(data: PublishedData) -> Dataset:
     try:
-        schema = parse_table_schema(data.schema_ or "")
+        schema = parse_published_schema(data.schema_ or "")
     except ValueError:
         schema = None
     return Dataset(data.name, data.version or "", data.description or "", schema)

@@ -12,6 +12,7 @@ class Dataset:
     """A dataset that a site has published.
 
     version, description: "" if the site gives none. schema: its Table Schema, which `fedjob.read_table` takes, or None.
+    For a database, that is a Data Package, whose "resources" have the name and the schema of each table.
     """
 
     name: str

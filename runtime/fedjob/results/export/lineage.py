@@ -132,7 +132,7 @@ def derive(
 ) -> Lineage:
     """Return the lineage of a model. A site counts by its updates, even if a later attempt no longer lists it."""
     trained = [record for record in history if record.kind == "Train"]
-    present = {site.name: SiteData(site.data, site.data_version) for site in resource.spec.sites}
+    present = {site.name: SiteData(site.data, site.rows_version) for site in resource.spec.sites}
     used: dict[str, list[SiteData]] = {}
     for record in trained:
         for name in record.contributors:

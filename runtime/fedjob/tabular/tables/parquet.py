@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection
 from typing import IO
 
@@ -10,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet
 
+from ...api.snapshot_orders import NUMBERS_KEY
 from .names import name_of, quoted
 from .numbers import LARGEST_WHOLE
 from .options import Options
@@ -32,7 +34,8 @@ class ParquetFile:
         try:
             self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False, coerce_int96_timestamp_unit="us")
             stored_names = self._file.schema_arrow.names
-        except pa.ArrowException, OSError:
+            self._exact_numbers = set(json.loads((self._file.metadata.metadata or {}).get(NUMBERS_KEY, b"[]")))
+        except pa.ArrowException, OSError, ValueError, TypeError:
             raise ValueError(_DAMAGED) from None
         # pandas stores an index that has no name as such a column.
         self._stored_names = [name for name in stored_names if not name.startswith("__index_level_")]
@@ -55,20 +58,23 @@ class ParquetFile:
                     self._options.check_size(size, "the unpacked table")
             except pa.ArrowException, OSError:
                 raise ValueError(_DAMAGED) from None
-            columns[position] = _to_column(pa.chunked_array(chunks), self.names[position])
+            has_exact_numbers = self._stored_names[position] in self._exact_numbers
+            columns[position] = _to_column(pa.chunked_array(chunks), self.names[position], has_exact_numbers)
         return Cells(columns, np.arange(1, rows + 1))
 
 
-def _to_column(values: pa.ChunkedArray, name: str) -> Column:
+def _to_column(values: pa.ChunkedArray, name: str, has_exact_numbers: bool) -> Column:
+    """Return a column's cells. has_exact_numbers: it has the decimals of a database's snapshot, as text."""
     if pa.types.is_dictionary(values.type):
         values = values.cast(values.type.value_type)
     try:
         text = _write_cells(values)
+        stored = _parse_numbers(text) if has_exact_numbers else _read_stored_numbers(values, text)
     except pa.ArrowException:
         raise ValueError(
             f"column {quoted(name)} holds neither numbers, text nor dates; leave it out, or export it as text"
         ) from None
-    return Column(pc.utf8_trim_whitespace(text.fill_null("")), _read_stored_numbers(values, text))
+    return Column(pc.utf8_trim_whitespace(text.fill_null("")), stored)
 
 
 def _write_cells(values: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -83,6 +89,14 @@ def _write_cells(values: pa.ChunkedArray) -> pa.ChunkedArray:
     if pa.types.is_duration(values.type):  # without its unit, it would pass for a number
         return pc.binary_join_element_wise(text, values.type.unit, " ")
     return text
+
+
+def _parse_numbers(text: pa.ChunkedArray) -> Floats:
+    """Return numbers that have a decimal point and no grouping. Raises ArrowException."""
+    present = pc.if_else(pc.equal(text, ""), None, text)
+    stored = np.array(present.cast(pa.float64()).to_numpy(), dtype=np.float64)
+    stored[abs(stored) >= LARGEST_WHOLE] = np.nan  # their text then decides
+    return stored
 
 
 def _read_stored_numbers(values: pa.ChunkedArray, text: pa.ChunkedArray) -> Floats | None:

@@ -27,6 +27,7 @@ from .stored import StoredJob, UnreadableError
 _MOST_JSON_BYTES: Final = 2**20  # beside a larger spec, the copy could exceed the size of an object in etcd
 _CONTEXT_LINES: Final = 2
 _PROGRAM: Final = ("image", "command", "files")  # fields of the trainer
+QUERY_NAME: Final = "SQL query"  # no file of a job can have this name
 _OF_ONE_JOB: Final = ("job.name", "job.uid", "server.address", "server.name", "token")  # differ between any two
 
 
@@ -59,7 +60,7 @@ class ChangedFile:
 
 @dataclass(frozen=True)
 class Changes:
-    """All differences between two assignments. program: which of "image", "command" and "files" differ."""
+    """All differences between two assignments. program: which of "image", "command", "files" and "query" differ."""
 
     settings: tuple[ChangedSetting, ...]
     files: tuple[ChangedFile, ...]
@@ -150,11 +151,18 @@ def _read_decided_spec(job: StoredJob) -> SiteJobSpec | None:
 
 
 def _compare(before: SiteJobSpec, after: SiteJobSpec) -> Changes:
+    program = [part for part in _PROGRAM if getattr(before.trainer, part) != getattr(after.trainer, part)]
+    if before.query != after.query:
+        program.append("query")
     return Changes(
         settings=tuple(_compare_settings(before, after)),
-        files=tuple(_compare_files(before.trainer.files, after.trainer.files)),
-        program=tuple(part for part in _PROGRAM if getattr(before.trainer, part) != getattr(after.trainer, part)),
+        files=tuple(_compare_files(_list_texts(before), _list_texts(after))),
+        program=tuple(program),
     )
+
+
+def _list_texts(spec: SiteJobSpec) -> Mapping[str, str]:
+    return spec.trainer.files if spec.query is None else {QUERY_NAME: spec.query, **spec.trainer.files}
 
 
 def _decode_copy(encoded: str) -> SiteJobSpec | None:

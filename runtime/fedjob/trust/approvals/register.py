@@ -18,6 +18,7 @@ from pydantic.alias_generators import to_camel
 
 from ...api import SiteJobSpec
 from ...api.limits import STUDY_APPROVALS
+from ...api.v1alpha1.database import digest_query
 from ...api.v1alpha1.names import CHILD_PREFIX
 from ..audit.search import contains, fold
 from . import scope
@@ -261,10 +262,11 @@ def read_register(config_map: Raw | None) -> Register:
 
 
 def reduce(spec: SiteJobSpec) -> SiteJobSpec:
-    """Return an assignment with the SHA-256 of each file in place of its text, and without its token and decision."""
+    """Return an assignment with a SHA-256 in place of each file and its query, and without its token and decision."""
     files = {name: hashlib.sha256(text.encode()).hexdigest() for name, text in spec.trainer.files.items()}
     trainer = spec.trainer.model_copy(update={"files": files})
-    return spec.model_copy(update={"trainer": trainer, "token": None, "approval": None})
+    query = spec.query and digest_query(spec.query)
+    return spec.model_copy(update={"trainer": trainer, "query": query, "token": None, "approval": None})
 
 
 def mark(job: StoredJob) -> str:

@@ -16,7 +16,7 @@ from ...base.text.reveal import count_hidden, split_lines
 from ..policy import explanation
 from ..policy.decision import Decision
 from ..policy.explanation import Finding
-from .changes import Changes, Precedent, find_changes, find_precedent
+from .changes import QUERY_NAME, Changes, Precedent, find_changes, find_precedent
 from .cost import Cost, UnchargedJob, find_uncharged, read_cost
 from .outbound import Outbound, describe_outbound
 from .proposal import NoProposalError, Terms, describe_last, find_terms
@@ -88,9 +88,10 @@ class Code:
 
 @dataclass(frozen=True)
 class Data:
-    """The data that the script can read. claim: None if the policy is unknown or has no data of this name.
+    """The data that the script can read. claim: None for a database's server, and if the policy does not tell.
 
-    folder: on a machine, the path that the claim stands for.
+    folder: on a machine, the path that the claim stands for. database: its URL, if the policy names one.
+    query: the job's, whose result is all that the script gets of a database.
     """
 
     name: str
@@ -99,6 +100,8 @@ class Data:
     sub_path: str | None = None
     is_writable: bool | None = None
     folder: str | None = None
+    database: str | None = None
+    query: File | None = None
 
 
 @dataclass(frozen=True)
@@ -138,7 +141,7 @@ class Review(Summary):
 
     declared_records: the number of records at this site, for which the job sets its noise.
     changes: since `state.decided`; None if there are none, or if they are unknown. findings: of each limit and rule of
-    the policy. settings: together with `code.files`, everything that the digest covers.
+    the policy. settings: together with `code.files` and `data.query`, everything that the digest covers.
     uncharged_jobs: others under the same budget, which `cost` does not include.
     precedent: the last other job that a person has approved; None if there is none, or if this one has a decision.
     study_approval: the one that covers the job, or that it stands for. why_single: why its scope offers none.
@@ -277,9 +280,7 @@ def _describe_study(study: Study | None) -> Description | None:
 
 
 def _describe_code(trainer: AssignedTrainer) -> Code:
-    files = (
-        File(name, text, len(split_lines(text)), count_hidden(text)) for name, text in sorted(trainer.files.items())
-    )
+    files = (_describe_file(name, text) for name, text in sorted(trainer.files.items()))
     return Code(
         image=trainer.image,
         is_pinned=is_pinned(trainer.image),
@@ -287,6 +288,10 @@ def _describe_code(trainer: AssignedTrainer) -> Code:
         files=tuple(files),
         variables=tuple(map(_describe_variable, trainer.env)),
     )
+
+
+def _describe_file(name: str, text: str) -> File:
+    return File(name, text, len(split_lines(text)), count_hidden(text))
 
 
 def _describe_variable(variable: EnvVar) -> Variable:
@@ -303,10 +308,19 @@ def _describe_data(spec: SiteJobSpec, policy: StoredPolicy) -> Data | None:
         return None
     volumes = () if policy.spec is None else policy.spec.data
     volume = next((volume for volume in volumes if volume.name == spec.data), None)
+    query = None if spec.query is None else _describe_file(QUERY_NAME, spec.query)
     if volume is None:
-        return Data(spec.data)
-    folder = policy.folders.get(volume.claim)
-    return Data(spec.data, volume.version, volume.claim, volume.sub_path, not volume.read_only, folder)
+        return Data(spec.data, query=query)
+    return Data(
+        name=spec.data,
+        version=volume.version,
+        claim=volume.claim,
+        sub_path=volume.sub_path,
+        is_writable=not volume.read_only,
+        folder=policy.folders.get(volume.claim or ""),
+        database=volume.database.url if volume.database else None,
+        query=query,
+    )
 
 
 def _describe_base(spec: SiteJobSpec, policy: PolicySpec | None) -> Base | None:

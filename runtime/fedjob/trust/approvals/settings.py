@@ -1,4 +1,4 @@
-"""Every field that the digest of an assignment covers, by its path. The files of the script are left out.  PURE"""
+"""Every field that the digest of an assignment covers, by its path. The files and the query are left out.  PURE"""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ def list_settings(spec: SiteJobSpec) -> tuple[Setting, ...]:
 
 def _by_path(plain: dict[str, Any]) -> dict[str, Any]:
     plain["trainer"].pop("files", None)
+    plain.pop("query", None)
     return {path: leaf for name, value in plain.items() for path, leaf in _flatten(name, value)}
 
 

@@ -32,7 +32,7 @@ from fedjob.trust.policy.verdict import Objection
 
 
 class Charge(Part):
-    """Steps that a job may release of the data on a claim.
+    """Steps that a job may release of the data on a claim, or in a database.
 
     uid: of the SiteJob. digest: of its assignment. mounts: digest of the folder of its data, and of the claim on which
     its client counts the trained rounds. folder: see `privacy_folder`; "" if the client counted beside the state of its
@@ -137,7 +137,7 @@ def quote(policy: PolicySpec, spec: SiteJobSpec, account: Account) -> Quote | No
         namespace=spec.job.namespace,
         uid=account.uid,
         digest=assignment_digest(spec),
-        claim=entry.claim,
+        claim=entry.source,
         mounts=hashlib.sha256(f"{entry.sub_path or ''} {identify_privacy_volume(policy, spec)}".encode()).hexdigest(),
         unit=noise.unit,
         **mechanism(noise, spec.workflow.rounds)._asdict(),
@@ -149,7 +149,7 @@ def quote(policy: PolicySpec, spec: SiteJobSpec, account: Account) -> Quote | No
         cost = _epsilon((charge.mechanism,), budget.delta)
         return Quote(budget, charge, cost, spent(policy, budget, (*charges[:last], charge)), paid=True)
     rounds = {"earlier_rounds": spec.job.earlier_rounds or 0, "rounds": spec.workflow.rounds}
-    charge = charge.model_copy(update={"folder": privacy_folder(spec, entry.claim), **rounds})
+    charge = charge.model_copy(update={"folder": privacy_folder(spec, entry.source), **rounds})
     return _of_account(policy, budget, charge, noise.steps_per_round, charges)
 
 
@@ -204,7 +204,7 @@ def spent(policy: PolicySpec, budget: PrivacyBudget, charges: Sequence[Charge]) 
 
     Those of every budget that one of its claims has ever had count too, so that a new name is no refund.
     """
-    claims = {entry.claim for entry in policy.data if entry.budget == budget.name}
+    claims = {entry.source for entry in policy.data if entry.budget == budget.name}
     names = {budget.name, *(each.budget for each in charges if each.claim in claims)}
     counted = [each for each in charges if each.budget in names]
     if budget.unit == "Site" and any(each.unit == "Record" for each in counted):

@@ -13,7 +13,7 @@ from datetime import datetime
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.policy import DataVolume, Rule
-from fedjob.trust.policy import approval, bases, budgets, limits, protections, rules
+from fedjob.trust.policy import approval, bases, budgets, databases, limits, protections, rules
 from fedjob.trust.policy.budgets import Account, Quote, shown
 from fedjob.trust.policy.rules import Match
 from fedjob.trust.policy.verdict import Objection, Verdict
@@ -68,7 +68,8 @@ def decide(
     if missing := _missing(entry, spec):
         return replace(decision, verdict=Verdict("False", "DataNotFound", missing))
     # Only now: an origin that no rule admits must learn nothing about a budget or the site's models.
-    if unfit := (*budgets.objections(policy, spec), *bases.objections(policy, spec)):
+    unfit = (*budgets.objections(policy, spec), *bases.objections(policy, spec), *databases.objections(policy, spec))
+    if unfit:
         return Decision(Verdict("False", "Refused", _refusal(spec, unfit, matches)), unfit, matches)
     if quote is not None and decision.verdict.status != "False":
         decision = replace(decision, verdict=_within_budget(decision.verdict, spec, quote, account), quote=quote)

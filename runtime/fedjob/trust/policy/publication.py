@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Annotated, Any
 
@@ -18,6 +18,7 @@ from fedjob.trust.policy.rules import seconds_to_expiry
 
 Audience = Annotated[tuple[DnsLabel, ...], Field(fail_fast=True)] | None  # namespaces; None for all
 _MOST_SCHEMA_DEPTH = 16
+_PACKAGE_DEPTH = 3  # the package, its list of resources, and a resource
 
 
 class _SharedData(Part):
@@ -69,18 +70,33 @@ def read_publication(text: str) -> Publication:
     return Publication.model_validate_json(text or "{}", extra="ignore")
 
 
-def parse_table_schema(text: str) -> dict[str, Any]:
-    """Return the JSON of a Table Schema whose fields have names. Raises ValueError."""
+def parse_published_schema(text: str) -> dict[str, Any]:
+    """Return the JSON of a Table Schema whose fields have names, or of a Data Package of such. Raises ValueError."""
     try:
         schema = json.loads(text.removeprefix("\ufeff"))
     except json.JSONDecodeError as e:
         raise ValueError(f"not valid JSON in its line {e.lineno}; give the content of a schema.json") from None
     except RecursionError:
         schema = None
-    fields = schema.get("fields") if isinstance(schema, dict) and _is_shallow(schema, _MOST_SCHEMA_DEPTH) else None
-    if not isinstance(fields, list) or not fields or not all(map(_is_named, fields)):
+    resources = schema.get("resources") if isinstance(schema, dict) and "fields" not in schema else None
+    is_package = isinstance(resources, list) and resources and all(map(_is_named, resources))
+    tables = [each.get("schema") for each in resources] if resources and is_package else [schema]
+    if not (
+        all(map(_is_table_schema, tables))
+        and _is_shallow(schema, _MOST_SCHEMA_DEPTH + _PACKAGE_DEPTH * bool(is_package))
+    ):
         raise ValueError('not a Table Schema, which has "fields" with names; draft one with `fedjob data schema`')
     return dict(schema)
+
+
+def list_tables(schema: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
+    """Return the Table Schemas in a result of `parse_published_schema` by name; none if it describes a file."""
+    return {} if "fields" in schema else {each["name"]: each["schema"] for each in schema["resources"]}
+
+
+def _is_table_schema(schema: object) -> bool:
+    fields = schema.get("fields") if isinstance(schema, dict) else None
+    return isinstance(fields, list) and bool(fields) and all(map(_is_named, fields))
 
 
 def list_unpublished(policy: PolicySpec) -> Iterator[str]:
@@ -165,7 +181,7 @@ def _join_audiences(rules: Iterable[Rule]) -> Audience:
 def _find_schema_problem(entry: CatalogEntry) -> str:
     try:
         if entry.schema_ is not None:
-            parse_table_schema(entry.schema_)
+            parse_published_schema(entry.schema_)
     except ValueError as e:
         return str(e)
     return ""

@@ -98,6 +98,8 @@ def _objections(rule: Rule, spec: SiteJobSpec, now: datetime) -> Iterator[Object
     if not any(image_fits(entry, trainer.image) for entry in rule.images):
         yield Objection(f"image {trainer.image} is not allowed (images)")
     yield from _code(rule, trainer)
+    if spec.query is not None and rule.inline_code == "Deny":
+        yield Objection("code in the job (sites[].query) is not allowed (inlineCode)")
     if spec.base is not None:
         yield from unlisted("base model", spec.base.digest, "bases", rule.allowed_bases)
     if spec.inputs and rule.allowed_bases is not None:

@@ -35,8 +35,8 @@ def must_forgo_fs_group(policy: PolicySpec, data: DataVolume | None) -> bool:
     to a claim with data has only an fsGroup that the site has set for that data.
     """
     writable = {policy.pods.state_claim}
-    with_data = {entry.claim for entry in policy.data}
-    if data is not None:
+    with_data = {entry.claim for entry in policy.data if entry.claim}
+    if data is not None and data.claim is not None:
         with_data.add(data.claim)
         if not data.read_only:
             writable.add(data.claim)

@@ -24,6 +24,7 @@ from fedjob.api.config import (
 )
 from fedjob.api.helper_pod import require_nodes, tolerate_devices
 from fedjob.api.quantity import number
+from fedjob.api.snapshot_orders import SNAPSHOT_FILE
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.policy import DataVolume
 from fedjob.api.v1alpha1.workflows.peer import PeerWorkflow
@@ -38,6 +39,7 @@ from fedjob.trust.policy.script_log import is_sent
 
 from .... import names
 from ....resources.plan import Create, Issue, Manifest
+from ....resources.snapshots import Snapshot
 from ....settings import Settings
 from ...common import settings_digest
 from ...common.manifests import ca_bundle, code, network, wrapper
@@ -78,6 +80,7 @@ class ClientContext:
     state: the record of its folder on pods.stateClaim. lacks_shell: an earlier pod has found no /bin/sh in the image.
     pinned_image: replaces that of `spec` under the approval of a study.
     own_claims: those that the site creates for this job. `policy` names them, and `given_policy` does not.
+    snapshot: the result of the job's query, which the script gets in place of the database; None until it is reserved.
     """
 
     owner: Owner
@@ -93,6 +96,7 @@ class ClientContext:
     pinned_image: str = ""
     own_claims: tuple[Manifest, ...] = ()
     given_policy: PolicySpec | None = None
+    snapshot: Snapshot | None = None
 
     @property
     def labels(self) -> dict[str, str]:
@@ -113,6 +117,15 @@ class ClientContext:
     def audit_claim(self) -> str | None:
         """The claim for the client's audit log."""
         return self.policy.audit.claim or self.policy.pods.state_claim
+
+    @property
+    def mounted_data(self) -> DataVolume | None:
+        """The claim and folder that the script gets as its data."""
+        if self.data is None or self.data.database is None:
+            return self.data
+        if self.snapshot is None:
+            return None
+        return DataVolume(name=self.data.name, claim=self.snapshot.claim, sub_path=self.snapshot.folder)
 
     @property
     def shared_policy(self) -> PolicySpec:
@@ -240,12 +253,12 @@ def job(at: ClientContext, run: int) -> Create:
     return Create(
         manifest,
         require_no_live_pods=at.selector,
-        default_requests=_choose_default_requests(at),
+        default_requests=choose_default_requests(at),
         added_disk_bytes=base_model.count_added_disk_bytes(at.spec, at.shared_policy),
     )
 
 
-def _choose_default_requests(at: ClientContext) -> dict[str, str]:
+def choose_default_requests(at: ClientContext) -> dict[str, str]:
     """Return the requests for resources that the job does not mention. Kubernetes makes a limit the request."""
     if at.spec.scheduling.queue_name:  # Kueue admits no pod that requests what its queue does not cover
         return {}
@@ -272,10 +285,10 @@ def _pod(at: ClientContext, job_name: str) -> dict[str, Any]:
         made = base_model.add_inputs(made, at.spec.inputs, kept_in, at.shared_policy, at.settings)
     if at.spec.trainer.nodes > 1:
         made["subdomain"] = at.owner.name
-    return _place(made, at)
+    return place(made, at)
 
 
-def _place(made: dict[str, Any], at: ClientContext) -> dict[str, Any]:
+def place(made: dict[str, Any], at: ClientContext) -> dict[str, Any]:
     """Return a pod with the nodes, the runtime and the priority that the site and the job give it."""
     trainer, scheduling = at.spec.trainer, at.spec.scheduling
     placement = place_script(at.policy.pods, trainer.resources.limits)
@@ -315,8 +328,8 @@ def _volumes(at: ClientContext, key_mode: int) -> list[dict[str, Any]]:
     found.append({"name": "shm", "emptyDir": {"medium": "Memory", "sizeLimit": memory}})
     if trainer.files:
         found.append(code.volume(trainer.files, at.owner.name))
-    if at.data is not None and at.data.claim != kept:
-        claim = {"claimName": at.data.claim, "readOnly": at.data.read_only}
+    if (data := at.mounted_data) is not None and data.claim != kept:
+        claim = {"claimName": data.claim, "readOnly": data.read_only}
         found.append({"name": "data", "persistentVolumeClaim": claim})
     if at.audit_claim != kept:
         found.append({"name": "audit", "persistentVolumeClaim": {"claimName": at.audit_claim}})
@@ -330,7 +343,7 @@ def _privacy_mounts(at: ClientContext) -> list[dict[str, Any]]:
     """Return the mount of the folder with the count of rounds and the opened roster, which outlives code and SiteJob."""
     if not (at.policy.pods.state_claim and (at.spec.privacy.masks or at.spec.privacy.differential)):
         return []
-    folder = f"{names.PRIVACY_FOLDER}/{privacy_folder(at.spec, at.data.claim if at.data else None)}"
+    folder = f"{names.PRIVACY_FOLDER}/{privacy_folder(at.spec, at.data.source if at.data else None)}"
     volume = "state" if at.shared_policy.pods.state_claim else "audit"  # a job's own claim for state is deleted
     return [mount(volume, names.PRIVACY_MOUNT, read_only=False, sub_path=folder)]
 
@@ -379,9 +392,9 @@ def _build_mounts(at: ClientContext) -> list[dict[str, Any]]:
         found.append(mount(code.VOLUME, names.CODE_FOLDER))
     if at.policy.ca_bundle is not None:
         found.append(ca_bundle.mounted())
-    if at.data is not None:
-        volume = "state" if at.data.claim == state_claim else "data"  # a kubelet mounts a claim once
-        found.append(mount(volume, names.DATA_FOLDER, read_only=at.data.read_only, sub_path=at.data.sub_path or ""))
+    if (data := at.mounted_data) is not None:
+        volume = "state" if data.claim == state_claim else "data"  # a kubelet mounts a claim once
+        found.append(mount(volume, names.DATA_FOLDER, read_only=data.read_only, sub_path=data.sub_path or ""))
     return found
 
 
@@ -436,7 +449,7 @@ def _collect_own_variables(at: ClientContext) -> dict[str, str]:
     if dials_proxy and not at.settings.proxy_secret:
         variables[PROXY_VARIABLE] = at.settings.proxy_url
     if at.data is not None:
-        variables[DATA_VARIABLE] = names.DATA_FOLDER
+        variables[DATA_VARIABLE] = f"{names.DATA_FOLDER}/{SNAPSHOT_FILE}" if at.spec.query else names.DATA_FOLDER
     return variables
 
 

@@ -37,6 +37,8 @@ def readers(uid: str, spec: SiteJobSpec, data: DataVolume | None) -> str:
         "secrets": sorted({each.value_from.model_dump_json() for each in trainer.env if each.value_from}),
         "code": noised and trainer.model_dump(include={"image", "command", "files", "env"}, exclude_defaults=True),
     }
+    if spec.query is not None:  # the rows are those of the job's snapshot, whatever becomes of the policy's entry
+        readable["data"] = [spec.data, spec.data_version, spec.query]
     if spec.base is not None:  # what a script has kept fits no other model
         readable["base"] = spec.base.digest
     return names.digest(json.dumps([uid, readable], sort_keys=True), 32)

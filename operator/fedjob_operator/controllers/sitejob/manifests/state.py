@@ -42,9 +42,9 @@ def folder(owner: Owner, spec: SiteJobSpec, data: DataVolume | None, record: str
 
 
 def code_and_data(spec: SiteJobSpec) -> str:
-    """Return the code, the base model and the name of the data, as text."""
+    """Return the code, the base model, the name of the data and the query, as text."""
     trainer = {"image", "command", "files", "env"}
-    fields: dict[str, Any] = {"trainer": trainer, "data": True, "base": {"digest"}}
+    fields: dict[str, Any] = {"trainer": trainer, "data": True, "query": True, "base": {"digest"}}
     asked = spec.model_dump(mode="json", include=fields, exclude_defaults=True)
     return json.dumps(asked, sort_keys=True)
 

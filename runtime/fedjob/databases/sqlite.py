@@ -1,0 +1,50 @@
+"""SQLite, through Python's own driver. Implements `Dialect`."""
+
+from __future__ import annotations
+
+import sqlite3
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from ..api.snapshot_orders import Fault
+from .dialect import CONNECT_SECONDS, Kind, Result, fetch_chunks
+
+if TYPE_CHECKING:
+    from sqlalchemy import URL
+
+DRIVER: Final = "sqlite+pysqlite"
+
+_READING: Final = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_RECURSIVE)
+_PASSING: Final = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_NOTADB)
+_STEPS_PER_CHECK: Final = 100_000
+_PRIMARY_CODE: Final = 0xFF
+
+
+def configure(url: URL, timeout_seconds: int) -> tuple[URL, dict[str, Any]]:  # noqa: ARG001
+    """See `Dialect.configure`. In this mode, SQLite neither changes the file nor creates a missing one."""
+    file = Path(url.database or "").expanduser().absolute()
+    return url.set(database=file.as_uri(), query={"mode": "ro", "uri": "true"}), {"timeout": CONNECT_SECONDS}
+
+
+def find_excess_rights(connection: Any) -> str:  # noqa: ARG001
+    """See `Dialect.find_excess_rights`. SQLite has no accounts."""
+    return ""
+
+
+def run(connection: Any, query: str, timeout_seconds: int) -> Result:
+    """See `Dialect.run`. The driver rejects a second statement."""
+    deadline = time.monotonic() + timeout_seconds
+    connection.set_progress_handler(lambda: time.monotonic() > deadline, _STEPS_PER_CHECK)
+    # The file's mode alone would let ATTACH read other files, and VACUUM INTO write one.
+    connection.set_authorizer(lambda action, *_: sqlite3.SQLITE_OK if action in _READING else sqlite3.SQLITE_DENY)
+    cursor = connection.execute(query)
+    return Result([(name, Kind.UNTYPED) for name, *_ in cursor.description or ()], fetch_chunks(cursor))
+
+
+def classify(error: Exception) -> Fault:
+    """See `Dialect.classify`."""
+    code = getattr(error, "sqlite_errorcode", 0) & _PRIMARY_CODE
+    if code == sqlite3.SQLITE_INTERRUPT:
+        return Fault.TIMED_OUT
+    return Fault.UNAVAILABLE if code in _PASSING else Fault.REJECTED
