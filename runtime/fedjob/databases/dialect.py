@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -43,10 +43,14 @@ class Kind(Enum):
 
 @dataclass(frozen=True)
 class Result:
-    """A query that runs. columns: their names and kinds. chunks: of at most `CHUNK_ROWS` rows."""
+    """A query that runs. columns: their names and kinds. chunks: of at most `CHUNK_ROWS` rows.
+
+    close: releases what would outlast the connection if the rows are abandoned.
+    """
 
     columns: Sequence[tuple[str, Kind]]
     chunks: Iterable[Sequence[Sequence[Any]]]
+    close: Callable[[], None] = lambda: None
 
 
 class Dialect(Protocol):

@@ -7,6 +7,7 @@ import hashlib
 import json
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -58,7 +59,8 @@ def provide_snapshot(
                     if checks_account:
                         connection.require_safe_account()
                     deadline = time.monotonic() + orders.limits.timeout_seconds
-                    rows = _write(connection.run(orders.query), partial, orders.limits, deadline, on_progress)
+                    with closing(connection.run(orders.query)) as result:
+                        rows = _write(result, partial, orders.limits, deadline, on_progress)
                 receipt = Receipt(_digest_file(partial), rows)
                 if expected_digest not in (None, receipt.digest):
                     raise SnapshotError(Fault.ROWS_CHANGED, _ROWS_CHANGED)

@@ -39,7 +39,8 @@ def run(connection: Any, query: str, timeout_seconds: int) -> Result:
     # The file's mode alone would let ATTACH read other files, and VACUUM INTO write one.
     connection.set_authorizer(lambda action, *_: sqlite3.SQLITE_OK if action in _READING else sqlite3.SQLITE_DENY)
     cursor = connection.execute(query)
-    return Result([(name, Kind.UNTYPED) for name, *_ in cursor.description or ()], fetch_chunks(cursor))
+    columns = [(name, Kind.UNTYPED) for name, *_ in cursor.description or ()]
+    return Result(columns, fetch_chunks(cursor), cursor.close)  # an open cursor locks the file against writers
 
 
 def classify(error: Exception) -> Fault:
