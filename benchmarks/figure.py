@@ -24,7 +24,7 @@ class Settings:
     fine_tunes: whether replayed weights come from fine-tuning; if not, all are random.
     exchanges: params/dtype of each job of `traffic`.
     tree_rows, tree_rounds: the two numbers of rows on which boosted trees are trained, and the number of trees.
-    table_rows: of the CSV files that `tables` reads.
+    table_rows: of the CSV files that `tables` reads. `queries` reads ten times as many.
     scored_rows: the numbers of rows at each site that `scores` evaluates.
     against: the commit with which the measures of against.py compare the working tree.
     releases: whose operators `placement` compares with; the first one sets the goal.

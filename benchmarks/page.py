@@ -395,6 +395,16 @@ def _tables(result: dict[str, Any]) -> str:
     return _table([f"{detail['rows']:,} rows", *head], rows)
 
 
+def _queries(result: dict[str, Any]) -> str:
+    if not (detail := result.get("queries", {}).get("detail")):
+        return _ABSENT
+    rows = []
+    for server in detail["servers"]:
+        costs = [f"{seconds:.0f} s, {server['mib'][reader]:,.0f} MiB" for reader, seconds in server["seconds"].items()]
+        rows.append([server["database"], *costs, f"{server['ratio']:.2f}"])
+    return _table([f"{detail['rows']:,} rows", "pandas", plot.OURS, "Ratio of times"], rows)
+
+
 def _scores(result: dict[str, Any]) -> str:
     if not (detail := result.get("scores", {}).get("detail")):
         return _ABSENT
@@ -485,7 +495,8 @@ _BLOCKS: dict[str, Callable[[dict[str, Any]], str]] = {
     "large-object": _large_object, "memory": _memory, "secure-sums": _secure_sums, "masked-jobs": _masked_jobs,
     "simulation": _simulation, "boosted-trees": _boosted_trees, "headline": _headline,
     "hospital": partial(_far_round, names=_HOSPITAL), "far-round": _far_round, "high-latency": _high_latency,
-    "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "placement": _placement, "console": _console,
+    "gateway": _gateway, "relay": _relay, "disk": _disk, "tables": _tables, "queries": _queries,
+    "placement": _placement, "console": _console,
     "deltas": _deltas, "stalled-sites": _stalled_sites, "base-model": _base_model, "scores": _scores,
     "server-memory": _server_memory, "boosted-trees-link": _boosted_trees_link, "regression": _regression,
 }  # fmt: skip

@@ -40,6 +40,7 @@ import placement
 import plot
 import pooled_scores
 import profile_round
+import queries
 import read_tables
 import regression_fits
 import relayed_round
@@ -91,6 +92,7 @@ MEASURES: dict[str, Callable[[Settings], Figure]] = {
     "boosted-trees-link": boosted_trees.measure_on_link,
     "regression": regression_fits.measure,
     "tables": read_tables.measure,
+    "queries": queries.measure,
     "scores": pooled_scores.measure,
     "placement": placement.measure,
     "console": console_lists.measure,

@@ -104,7 +104,9 @@ def _choose_kind(field: Any) -> Kind:
     if field.type_code == FIELD_TYPE.LONGLONG and field.flags & FLAG.UNSIGNED:
         return Kind.UNSIGNED
     if field.type_code == FIELD_TYPE.BIT and field.flags & FLAG.BINARY:  # as bytes or as digits, and nothing says which
-        why = f'column "{field.name}" is a computed BIT, which the database sends ambiguously; add + 0 to it in the query'
+        why = (
+            f'column "{field.name}" is a computed BIT, which the database sends ambiguously; add + 0 to it in the query'
+        )
         raise SnapshotError(Fault.UNFIT_COLUMN, why)
     return _KINDS.get(field.type_code, Kind.TEXT)
 

@@ -1,4 +1,4 @@
-"""What the hub learns from a site in its cluster and from a machine, and what a machine keeps across an upgrade."""
+"""What the hub learns from a site in its cluster and from a machine, and what a script learns of their databases."""
 
 import json
 import re
@@ -8,17 +8,21 @@ from datetime import datetime
 from pathlib import Path
 
 import pytest
+import yaml
 
+from fedjob.api.v1alpha1.database import digest_query
 from fedjob_operator import names
+from harness.databases import PASSWORD
 from harness.kubernetes.cluster.installation import SYSTEM
-from harness.kubernetes.cluster.job_fixture import TEAM
+from harness.kubernetes.cluster.job_fixture import TEAM, local_model
 from harness.kubernetes.kube import until
-from harness.machine import host
+from harness.machine import database_sites, host
 from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY
 from harness.machine.site import DATA, describe_job
 
 pytestmark = pytest.mark.timeout(900)
 CANARY = Path(host.__file__).with_name("canary.py").read_text()
+ON_DATABASE = Path(host.__file__).with_name("database_train.py").read_text()
 
 
 @pytest.fixture(scope="module", params=["Podman", pytest.param("Slurm", marks=pytest.mark.nightly)])
@@ -42,6 +46,17 @@ def read_hub(job):
     return texts
 
 
+def read_hub_at_the_end(job):
+    """Return the same with the hub's events, logs and files."""
+    kubectl = job.cluster.plane.kubectl
+    texts = [*read_hub(job), kubectl("get", "events,jobreports", "-A", "-o", "json")]
+    for pod in (*job.cluster.admin.list(names.POD, SYSTEM), *job.pods(names.SERVER)):
+        texts.append(kubectl("logs", "-n", pod["metadata"]["namespace"], pod["metadata"]["name"]))
+    for path in job.run.parent.rglob("*"):
+        texts += [path.name, path.read_text(errors="replace") if path.is_file() else ""]
+    return texts
+
+
 def run_canary(consortium, machine, name, *endings):
     """Return all that the hub has had during the job, and each site's messages about the failures of its script."""
     folders = {IN_CLUSTER: names.STATE_FOLDER, machine.name: "$FEDJOB_OUTPUT"}
@@ -51,7 +66,6 @@ def run_canary(consortium, machine, name, *endings):
         site["args"] = [machine.engine, folders[site["name"]], *endings]
     document["spec"]["sites"][0]["resources"] = {"limits": {"memory": "300Mi"}}  # the machine has no cgroups
     texts, failures = [], {site: set() for site in folders}
-    kubectl = consortium.cluster.plane.kubectl
 
     def is_complete():
         for raw in job.site_jobs():
@@ -63,11 +77,7 @@ def run_canary(consortium, machine, name, *endings):
 
     with consortium.submit(document) as job:
         job.wait("to complete", is_complete, 240)
-        texts += [*read_hub(job), kubectl("get", "events,jobreports", "-A", "-o", "json")]
-        for pod in (*consortium.cluster.admin.list(names.POD, SYSTEM), *job.pods(names.SERVER)):
-            texts.append(kubectl("logs", "-n", pod["metadata"]["namespace"], pod["metadata"]["name"]))
-        for path in job.run.parent.rglob("*"):
-            texts += [path.name, path.read_text(errors="replace") if path.is_file() else ""]
+        texts += read_hub_at_the_end(job)
     assert f"Canary{machine.engine}-printed" in machine.read_logs(name)
     return "\n".join(texts), failures
 
@@ -141,3 +151,63 @@ def test_the_audit_log_ends_a_denied_run_when_its_script_has_exited(consortium, 
         [end] = until("the end", list_ends)
         *_, alive = re.findall(r"sign of life ([\d.]+)", machine.read_logs(job.name))
     assert float(alive) < min(returned, datetime.fromisoformat(end["time"]).timestamp())
+
+
+@pytest.fixture(scope="module")
+def sites(machine):
+    """The two sites, whose policies now offer only their databases. So the tests that use this come last."""
+    with database_sites.offering(machine) as made:
+        for database in made.databases.values():
+            database.execute("CREATE TABLE patient (name TEXT)", "INSERT INTO patient VALUES ('CanaryPatient')")
+        yield made
+
+
+@pytest.mark.security
+def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machine, sites, tmp_path):
+    query = "SELECT name FROM patient ORDER BY name"
+    document = describe_job("cohort", IMAGE, ON_DATABASE, {}, workflow={"rounds": 3})
+    document["spec"]["sites"] = sites.describe_sites(query)
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(document))
+    urls = [f"--data=omop-{site}={database.owner_url}" for site, database in sites.databases.items()]
+    expected_model = local_model(tmp_path / "job.yaml", tmp_path, *urls)
+
+    folders = {IN_CLUSTER: names.STATE_FOLDER, machine.name: "$FEDJOB_OUTPUT"}
+    for site in document["spec"]["sites"]:
+        database = sites.databases[site["name"]]
+        site["args"] = [folders[site["name"]], database.host, str(database.port)]
+    with consortium.submit(document) as job:
+        job.wait("to hang", lambda: job.printed(IN_CLUSTER, "hanging now"), 240)
+        job.wait("to hang", lambda: "hanging now" in machine.read_logs(job.name), 240)
+        logs = {site: sites.read_logs(site, job.name, names.CLIENT) for site in folders}
+        assert len(sites.list_snapshots()) == 2
+        for database in sites.databases.values():
+            database.execute("INSERT INTO patient VALUES ('Another')")
+        machine.reboot()
+        job.delete_pod(names.CLIENT, IN_CLUSTER)
+        job.complete()
+        assert job.model() == expected_model
+        sites.await_deletion()
+
+    for site, log in logs.items():
+        assert "route: False" in log
+        assert "tls.crt" in log
+        assert PASSWORD not in log
+        [digest] = set(re.findall(r"snapshot: (\w+)", log))
+        entries = sites.read_audit(site, job.name)
+        assert {each["snapshot"] for each in entries if each["event"] == "start"} == {digest}
+        taken = next(each for each in entries if each["event"] == "snapshot")
+        assert (taken["query"], taken["snapshot"], taken["rows"]) == (digest_query(query), digest, 1)
+
+
+@pytest.mark.security
+def test_a_patients_value_in_a_databases_error_stays_at_the_site(consortium, sites):
+    leaks = {"postgresql": "CAST(name AS INTEGER)", "mariadb": "EXTRACTVALUE('', CONCAT('~', name))"}
+    for number, (site, database) in enumerate(sites.databases.items()):
+        document = describe_job(f"leak-{number}", IMAGE, ON_DATABASE, {})
+        query = f"SELECT {leaks[database.kind]} AS x FROM patient WHERE name <> 'Another'"
+        document["spec"]["sites"] = [sites.describe_sites(query)[number]]
+        with consortium.submit(document) as job:
+            until("the job to fail", lambda job=job: job.condition("Failed")[0] == "True", 240)
+            assert "the database rejects the query" in job.condition("Failed")[2]
+            assert "CanaryPatient" not in "".join(read_hub_at_the_end(job))
+            assert "CanaryPatient" in sites.read_logs(site, job.name, names.QUERY)

@@ -19,8 +19,9 @@ import pytest
 import yaml
 
 from fedjob_operator import names
-from harness import stand_in_device
-from harness.kubernetes.cluster import installation
+from harness import databases, stand_in_device
+from harness.databases import PASSWORD
+from harness.kubernetes.cluster import installation, network
 from harness.kubernetes.cluster.cluster import Cluster, running
 from harness.kubernetes.cluster.gpus import gpus
 from harness.kubernetes.cluster.installation import SYSTEM
@@ -218,3 +219,15 @@ def test_an_unusable_driver_and_a_blocked_hub_are_named(remote):
     _, output = remote.test()
     assert "FAIL GPU: the node's GPUs are not ready (CUDA error 802); start NVIDIA's Fabric Manager" in output
     assert f"FAIL hub: cannot reach {GATEWAY}" in output
+
+
+def test_a_database_is_tried_with_its_password(cluster, local):
+    with network.beside(cluster.layout, 9) as host, databases.running("postgresql", host.address, host.enter) as server:
+        database = {"url": server.url(has_password=False), "passwordSecret": "omop"}
+        local.install(data=[{"name": "omop", "database": database}])
+        for password, line in [("wrong", "FAIL database omop: cannot connect"), (PASSWORD, "ok   database omop")]:
+            secret = {"apiVersion": "v1", "kind": "Secret", "stringData": {"password": password}}
+            cluster.apply({**secret, "metadata": {"name": "omop", "namespace": LOCAL}})
+            has_passed, output = local.test()
+            assert line in output
+            assert has_passed == (password == PASSWORD)

@@ -26,8 +26,9 @@ SERVERS = [pytest.param(kind, marks=pytest.mark.integration) for kind in ("postg
 PATIENTS = "SELECT id, name FROM patient ORDER BY id"
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) SELECT i FROM n"
 DIGITS = f"({NUMBERS.format(1000)})"
-ENDLESS_ROWS = f"SELECT a.i FROM {DIGITS} a, {DIGITS} b, {DIGITS} c, {DIGITS} d"
-ENDLESS_WORK = ENDLESS_ROWS.replace("a.i", "SUM(a.i + b.i + c.i + d.i) AS total")
+PRODUCT = f"{DIGITS} a, {DIGITS} b, {DIGITS} c, {DIGITS} d"
+ENDLESS_ROWS = f"SELECT '{'x' * 500}' AS text FROM {PRODUCT}"
+ENDLESS_WORK = f"SELECT SUM(a.i + b.i + c.i + d.i) AS total FROM {PRODUCT}"
 
 
 @pytest.fixture(scope="module", params=["sqlite", *SERVERS])
@@ -277,7 +278,9 @@ def test_an_account_of_sql_server_may_only_read():
     assert "has UPDATE, and" in sqlserver.explain_rights([*reading, "UPDATE"])
 
 
-@pytest.mark.parametrize("url", ["postgresql://a:se@cret@host/db", "postgresql://a:secret@host:x/db", "ora://a:secret@h"])
+@pytest.mark.parametrize(
+    "url", ["postgresql://a:se@cret@host/db", "postgresql://a:secret@host:x/db", "ora://a:secret@h"]
+)
 def test_the_error_of_a_url_does_not_quote_its_password(url):
     with pytest.raises(ConfigError) as caught:
         parse_url(url)

@@ -194,7 +194,7 @@ class World:
         metadata = pod["metadata"]
         status = ended(code, words, disrupted=disrupted, container=metadata["labels"][names.ROLE_LABEL])
         self.put(names.POD, metadata["namespace"], metadata["name"], status=status)
-        for job in [*self.jobs(names.SERVER), *self.jobs(names.CLIENT)]:
+        for job in self.jobs(metadata["labels"][names.ROLE_LABEL]):
             if job["metadata"]["uid"] != metadata["labels"][OWNER]:
                 continue
             kind = "Complete" if code == 0 else "Failed"

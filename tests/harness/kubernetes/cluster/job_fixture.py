@@ -121,9 +121,9 @@ def gated(job: dict[str, Any], storage: str) -> dict[str, Any]:
     return {**job, "spec": {**job["spec"], "sites": sites, "server": {"storage": {"size": storage}}}}
 
 
-def local_model(path: Path, folder: Path) -> str:
+def local_model(path: Path, folder: Path, *options: str) -> str:
     """Run a job file with `fedjob run`, and return the digest of its model. folder: keeps the run."""
-    command = [sys.executable, "-m", "fedjob.cli.main", "run", str(path), "--runs", str(folder / "runs")]
+    command = [sys.executable, "-m", "fedjob.cli.main", "run", str(path), "--runs", str(folder / "runs"), *options]
     done = subprocess.run(
         command, capture_output=True, text=True, check=False, timeout=JOB_SECONDS * SCALE, env=os.environ
     )
