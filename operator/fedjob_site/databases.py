@@ -20,7 +20,7 @@ def describe_access(config: Config, entry: DataVolume) -> LocalDatabase:
     database = entry.database
     assert database is not None
     if database.is_file:
-        file = config.data_folders[entry.name] / database.url.removeprefix("sqlite:///")
+        file = config.data_folders[entry.name] / database.file
         return LocalDatabase(f"sqlite:///{file}", is_of_site=True)
     if database.password_secret is None:
         return LocalDatabase(database.url, is_of_site=True)

@@ -208,10 +208,10 @@ JOB_FILES = sorted(set(EXAMPLES.rglob("*.yaml")) - NOT_JOBS)
 
 @pytest.mark.parametrize("path", JOB_FILES, ids=lambda path: str(path.relative_to(EXAMPLES)))
 def test_every_job_file_is_valid(path):
-    from fedjob.api import FederatedJob
+    from fedjob.jobfile import validate
 
     for document in yaml.safe_load_all(path.read_text()):
-        FederatedJob.model_validate(document)
+        validate(document, str(path), reads_queries=True)
 
 
 def test_the_migrated_script_differs_only_in_its_import():

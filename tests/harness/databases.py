@@ -23,7 +23,7 @@ from harness.patience import wait_until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "omop"
 READER, WRITER = "reader", "writer"
-PASSWORD = "k3y@/%word"  # that of both accounts, with characters that a URL must escape
+PASSWORD = "k3y@/%€word"  # that of both accounts, with characters that a URL must escape
 
 _AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups") if os.geteuid() == 0 else ()
 _ACCOUNTS = {

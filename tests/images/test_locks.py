@@ -15,7 +15,7 @@ from packaging.utils import canonicalize_name
 ROOT = Path(__file__).parents[2]
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 LOCKS = sorted((ROOT / "images").glob("**/*.txt"))
-EXTRAS = ("operator", "torch", "privacy", "tables", "mlflow", "wandb")
+EXTRAS = ("operator", "torch", "privacy", "tables", "databases", "mlflow", "wandb")
 EXAMPLES = ["scikit-learn"]
 PLATFORM = {
     "os_name": "posix", "sys_platform": "linux", "platform_system": "Linux", "platform_machine": "x86_64",
@@ -41,7 +41,7 @@ def group(name: str) -> set[str]:
     declared = {Requirement(text).name: text for text in texts}
     found: set[str] = set()
     for entry in PYPROJECT["dependency-groups"][name]:
-        found |= {declared[entry]} if isinstance(entry, str) else group(entry["include-group"])
+        found |= {declared[Requirement(entry).name]} if isinstance(entry, str) else group(entry["include-group"])
     return found
 
 

@@ -61,6 +61,7 @@ NOT_IN_CONFIG = {
     "data",
     "inputs",
     "job.namespace",
+    "query",
     "scheduling",
     "server.address",  # through the placement
     "trainer.command",

@@ -36,6 +36,7 @@ it in `requires` only, and rejects every job. */}}
 {{- $requires := list }}
 {{- if .Values.policy.budgets }}{{ $requires = append $requires "budgets" }}{{ end }}
 {{- if .Values.policy.bases }}{{ $requires = append $requires "bases" }}{{ end }}
+{{- range .Values.data }}{{ if .database }}{{ $requires = append $requires "databases" }}{{ end }}{{ end }}
 {{- range list .Values.policy.limits .Values.policy.floor | compact }}
 {{- if eq (dig "secureAggregation" "" (.exchange | default dict)) "Required" }}{{ $requires = append $requires "secureAggregation" }}{{ end }}
 {{- end }}

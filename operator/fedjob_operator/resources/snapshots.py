@@ -139,7 +139,8 @@ def identify(assignment: _Raw) -> str:
         return ""
     job = assignment["job"]
     study = assignment.get("study") or {}
-    sharers = [study["title"], study["steps"]] if "steps" in study else job["uid"]
+    # The first step names the study, as its last step and its title change when only that step is repeated.
+    sharers = study["steps"][0] if "steps" in study else job["uid"]
     rows = [assignment.get("data"), assignment.get("dataVersion"), assignment["query"]]
     return names.digest(
         json.dumps([assignment["trustDomain"], job["namespace"], assignment["site"], sharers, rows]), _DIGITS

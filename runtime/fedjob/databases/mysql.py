@@ -31,6 +31,7 @@ _TIMEOUTS: Final = (1969, 3024)  # of MariaDB, and of MySQL
 _PASSING: Final = (1040, 1053, 1205, 1213, 1927, 2006, 2013)
 _INCOMPLETE: Final = (1260, 1301, 1931)  # the server only warns when it cuts a text or a result short
 _TERMINATOR: Final = re.compile(r";(?:\s|(?:--\s|#)[^\n]*+|/\*(?:[^*]|\*(?!/))*+\*/)*+\Z")
+_GRANTS_FILES: Final = re.compile(r"GRANT .*\b(FILE|ALL PRIVILEGES)\b.* ON \*\.\* TO ")
 _MOST: Final = 2**32 - 1
 
 
@@ -39,14 +40,19 @@ def configure(url: URL, timeout_seconds: int) -> tuple[URL, dict[str, Any]]:
     return url, {
         "connect_timeout": CONNECT_SECONDS,
         "read_timeout": timeout_seconds + CONNECT_SECONDS,
+        "password": (url.password or "").encode(errors="surrogateescape"),  # PyMySQL would encode text as Latin-1
         "charset": "utf8mb4",
         "local_infile": False,
     }
 
 
-def find_excess_rights(connection: Any) -> str:  # noqa: ARG001
-    """See `Dialect.find_excess_rights`. No right lets a subquery write in a read-only transaction."""
-    return ""
+def find_excess_rights(connection: Any) -> str:
+    """See `Dialect.find_excess_rights`. A read-only transaction does not protect the server's files."""
+    with connection.cursor() as cursor:
+        cursor.execute("SHOW GRANTS")
+        if not any(_GRANTS_FILES.match(grant) for (grant,) in cursor.fetchall()):
+            return ""
+    return "the account may read and write the server's files; use an account that only has SELECT"
 
 
 def run(connection: Any, query: str, timeout_seconds: int) -> Result:

@@ -42,7 +42,7 @@ def database(request):
 def take(database, folder, query, digest=None, **limits):
     """Take a snapshot with an account that may write, so that only fedjob's guards protect the database."""
     orders = Orders(url=database.url(WRITER), query=query, limits=QueryLimits(**limits))
-    return provide_snapshot(orders, folder, digest)
+    return provide_snapshot(orders, folder, digest, checks_account=False)
 
 
 def fail(database, folder, query, **limits):
@@ -142,6 +142,7 @@ OWN_WRITES = {
         "SELECT * FROM patient INTO OUTFILE '{folder}/copied'",
         "SELECT * FROM patient) AS cohort INTO OUTFILE '{folder}/copied' /*",
         "SELECT * FROM patient) AS cohort INTO OUTFILE '{folder}/copied' -- ",
+        "SELECT 1 AS one) AS a UNION SELECT * INTO OUTFILE '{folder}/copied' FROM (SELECT 1",
         "SELECT erase() AS count",
     ),
     "sqlite": ("VACUUM INTO '{folder}/copied'", "ATTACH '{folder}/copied' AS other", "PRAGMA user_version = 1"),
@@ -264,7 +265,7 @@ def test_a_server_that_stops_during_a_query_leaves_no_partial_snapshot(database,
     assert [path.name for path in tmp_path.iterdir()] == [".lock"]
 
 
-@pytest.mark.parametrize("database", SERVERS[:1], indirect=True)
+@pytest.mark.parametrize("database", SERVERS, indirect=True)
 def test_a_site_refuses_a_superuser(database, tmp_path):
     orders = Orders(url=database.owner_url, query=PATIENTS, limits=QueryLimits())
     with pytest.raises(SnapshotError, match="use an account that only has SELECT"):

@@ -53,6 +53,7 @@ spec:
       evaluateOnly: false
       data: scans
       dataVersion: v3
+      query: SELECT * FROM scan
       args: [--fold, "1"]
       env:
         - {name: A, value: ""}

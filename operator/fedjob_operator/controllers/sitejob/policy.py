@@ -35,6 +35,7 @@ def pruned(raw: Raw, policy: PolicySpec) -> State | None:
     kept = {
         "bases": policy.bases is not None,
         "budgets": bool(policy.budgets),
+        "databases": any(entry.database for entry in policy.data),
         "secureAggregation": policy.limits.exchange.secure_aggregation == "Required",
     }
     if not (

@@ -8,6 +8,7 @@ only the fixed words below. The database's message and the number of rows stay i
 
 from __future__ import annotations
 
+import signal
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -29,7 +30,7 @@ _SOON_SECONDS: Final = 1.0
 _FIRST_PAUSE_SECONDS: Final = 5.0
 _LONGEST_PAUSE_SECONDS: Final = 300.0
 _CONNECTING_SECONDS: Final = 60.0  # in which a retry does not yet show that the database is back
-_SIGNALS: Final = 128
+_STOP_CODES: Final = (128 + signal.SIGTERM, 128 + signal.SIGKILL)
 _AT_THE_SITE: Final = "the site's administrator can read why"
 _QUERYING: Final = State(FALSE, QUERYING, "the site runs the job's query")
 _FAILURES: Final[dict[int, str]] = {
@@ -138,7 +139,7 @@ def _judge_failure(context: Context, script: SiteStep, job: BatchJob, snapshot: 
         ended = SiteStep(replace(script.script, last=why), State(FALSE, "Finished"), State(TRUE, "QueryFailed", why))
         return QueryStep(ended)
 
-    waiting = _QUERYING
+    waiting = State(FALSE, QUERYING, "the query was stopped at the site, which runs it again")
     if pod is not None and pod.exit_code == Fault.UNAVAILABLE:
         waiting = State(FALSE, DATABASE_UNAVAILABLE, f"the site cannot use its database; {_AT_THE_SITE}")
     # The pause grows with the outage, so that a wrong password does not lock the account.
@@ -154,14 +155,15 @@ def _judge_failure(context: Context, script: SiteStep, job: BatchJob, snapshot: 
 def _explain_final_failure(context: Context, pod: Pod) -> str:
     """Return what the hub may know of a failure that no retry would mend; "" for any other."""
     assert pod.exit_code is not None
-    was_stopped = pod.disrupted or pod.deleted or (pod.exit_code >= _SIGNALS and not pod.out_of_memory)
+    has_exceeded_limit = pod.out_of_memory or bool(pod.killed)
+    was_stopped = pod.disrupted or pod.deleted or (pod.exit_code in _STOP_CODES and not has_exceeded_limit)
     if was_stopped or pod.exit_code == Fault.UNAVAILABLE:
         return ""
     unspecific = f"the query has failed; {_AT_THE_SITE}"
     if context.client.policy.choose_last_words(context.spec.privacy) == "ExitCode":
         return unspecific  # a query can make the kind of its failure depend on a record
-    if pod.out_of_memory:
-        return "the query's pod was OOM-killed; select shorter values, or raise trainer.resources.limits.memory"
+    if has_exceeded_limit:
+        return "the query's pod has exceeded its memory or storage; select less, or raise trainer.resources.limits"
     return _FAILURES.get(pod.exit_code, unspecific)
 
 

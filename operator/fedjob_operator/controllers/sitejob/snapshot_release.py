@@ -35,7 +35,10 @@ def release_unneeded(
         is_of_these_jobs = not uids.isdisjoint(snapshot.readers)
 
         # 2. Keep it while one of them may still run, and the site offers the dataset.
-        if is_of_these_jobs and snapshot.data in databases and any(_may_read(job, studies, now) for job in present):
+        readers = [job for job in present if _may_read(job, studies, now)]
+        if any(map(_is_denied, present)):  # a step that waits for a denied one must not keep the rows
+            readers = [job for job in readers if not _is_at_rest(job)]
+        if is_of_these_jobs and snapshot.data in databases and readers:
             register = register.update(snapshot, readers=tuple(sorted({*snapshot.readers, *uids})))
         else:
             register = register.update(snapshot, state="Released")
@@ -44,11 +47,17 @@ def release_unneeded(
 
 def _may_read(job: StoredJob, studies: Register, now: datetime) -> bool:
     """Return whether a job's script may still start or run. That of a failed job may, as the job can be resumed."""
-    is_at_rest = job.raw["spec"].get("suspend") or condition(job.raw, "Finished")[0] == TRUE
-    if is_of_complete_job(job.raw) and is_at_rest:
+    if is_of_complete_job(job.raw) and _is_at_rest(job):
         return False
-    is_denied = (job.raw["spec"].get("approval") or {}).get("decision") == "Denied"
-    return not (is_denied or _is_withdrawn(job, studies, now))
+    return not (_is_denied(job) or _is_withdrawn(job, studies, now))
+
+
+def _is_at_rest(job: StoredJob) -> bool:
+    return bool(job.raw["spec"].get("suspend")) or condition(job.raw, "Finished")[0] == TRUE
+
+
+def _is_denied(job: StoredJob) -> bool:
+    return (job.raw["spec"].get("approval") or {}).get("decision") == "Denied"
 
 
 def _is_withdrawn(job: StoredJob, studies: Register, now: datetime) -> bool:

@@ -3,8 +3,9 @@
 import hashlib
 import re
 from collections.abc import Iterator
+from pathlib import PurePosixPath
 from typing import Annotated, Final
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 from pydantic import Field
 
@@ -62,8 +63,8 @@ class Database(QueryLimits):
     )
     password_secret: DnsName | None = Field(
         default=None,
-        description=f"Secret in the policy's namespace with the password, under the key {PASSWORD_KEY}. No rule may "
-        "list it in secrets. Default: no password.",
+        description=f"Secret in the policy's namespace with the password, under the key {PASSWORD_KEY}. No job may "
+        "use it. Default: no password.",
     )
 
     @property
@@ -83,10 +84,17 @@ class Database(QueryLimits):
         return parts.port or DEFAULT_PORTS[parts.scheme]
 
     @property
+    def file(self) -> PurePosixPath:
+        """The path of SQLite's file, below the entry's folder."""
+        return PurePosixPath(self.url.removeprefix("sqlite:///"))
+
+    @property
     def address(self) -> str:
-        """The server and the database's name, which are the same whatever the account and the options."""
+        """The server and the database's name, which are the same whatever the account."""
         parts = urlsplit(self.url)
-        return f"{parts.hostname or ''}:{self.port}{parts.path}"
+        options = dict(parse_qsl(parts.query))
+        host = options.get("host", parts.hostname or "").lower().rstrip(".")
+        return f"{host}:{options.get('port', self.port)}/{options.get('dbname', unquote(parts.path[1:]))}"
 
     def _broken_rules(self) -> Iterator[Broken]:
         if re.search(PASSWORD_PARAMETER, self.url):

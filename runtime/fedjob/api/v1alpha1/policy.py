@@ -856,8 +856,8 @@ class PolicySpec(Part):
         for at, volume in enumerate(self.data):
             if volume.budget not in (None, *budgets):
                 yield Broken(("data", at, "budget"), volume.budget, "the name of an entry of budgets")
-            elif (other := first.setdefault(volume.source, volume)).budget != volume.budget:
-                same = f"{other.budget or 'no value'}, as in {other.name}, which has the same {'claim' if volume.claim else 'database'}"
+            elif volume.claim and (other := first.setdefault(volume.claim, volume)).budget != volume.budget:
+                same = f"{other.budget or 'no value'}, as in {other.name}, which has the same claim"
                 yield Broken(("data", at, "budget"), volume.budget, same)
         for at, rule in enumerate(self.rules):
             reached = [each.name for each in self.data if each.budget and (rule.data is None or each.name in rule.data)]
@@ -873,11 +873,6 @@ class PolicySpec(Part):
             yield Broken(field, None, "a claim with a database, unless storage is set; it holds the results of queries")
         if databases and claim is not None and any(entry.claim == claim for entry in self.data):
             yield Broken(field, claim, "a claim that is not in data, with a database: it holds the results of queries")
-        passwords = {database.password_secret for database in databases}
-        for number, rule in enumerate(self.rules):
-            for at, name in enumerate(rule.secrets):
-                if name in passwords:
-                    yield Broken(("rules", number, "secrets", at), name, "a Secret without a database's password")
 
 
 class PodDefaults(Part):

@@ -68,6 +68,10 @@ POLICY = {
     "data": [
         {"name": "scans", "version": "mkversion", "claim": "mkclaim", "subPath": "mkpath"},
         {"name": "mkdata", "claim": "mkotherclaim", "budget": "mkbudget"},
+        {
+            "name": "mkomop",
+            "database": {"url": "postgresql://mkuser@mkhost/mkdatabase", "passwordSecret": "mkpassword"},
+        },
     ],
     "budgets": [{"name": "mkbudget", "epsilon": 8}],
     "catalog": [{"name": "mkdata", "description": "mkdescription", "schema": "mkschema"}],
@@ -106,7 +110,7 @@ def test_the_policy_has_a_marker_in_every_text_that_can_hold_one() -> None:
         "tolerationSeconds", "readOnly", "supplementalGroups", "runAsUser", "runAsGroup", "fsGroup",
         "secureAggregation", "epsilon", "delta", "unit", "scriptLog", "losslessDeltas", "anyEnv", "studyApproval",
         "publish", "direct", "accept", "quota", "minCount", "pooledThresholds", "accessMode", "stateSize",
-        "recordsSize", "keepDays",
+        "recordsSize", "keepDays", "timeoutSeconds", "maxRows", "maxBytes",
     }  # fmt: skip
     assert fields - without_text - set(re.findall(r'"(\w+)":', json.dumps(POLICY))) == set()
 

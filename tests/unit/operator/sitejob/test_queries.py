@@ -9,7 +9,7 @@ from fedjob.api.snapshot_orders import PASSWORD_VARIABLE, Fault
 from fedjob.trust.approvals.register import Register
 from fedjob_operator import names
 from fedjob_operator.controllers.sitejob import decide, snapshot_release
-from fedjob_operator.resources.snapshots import SnapshotRegister, read_register
+from fedjob_operator.resources.snapshots import SnapshotRegister, identify, read_register
 from fedjob_operator.settings import SITE
 
 DIGEST = "ab" * 32
@@ -17,7 +17,7 @@ DATABASE = {"url": "postgresql://fedjob@db.example:6432/omop", "passwordSecret":
 POLICY = names.SITE_POLICY.name, "team-a", "default"
 
 
-class Site:
+class _Site:
     """Adds to a world what `site_records.snapshots` does, and the pods of queries."""
 
     def __init__(self, world):
@@ -69,7 +69,7 @@ class Site:
 
 @pytest.fixture
 def site(world):
-    return Site(world)
+    return _Site(world)
 
 
 def test_the_script_starts_once_the_snapshots_digest_is_recorded(world, site):
@@ -98,14 +98,12 @@ def test_only_the_querys_pod_has_the_password_and_the_port(world, site):
 def test_no_query_runs_before_the_approval(world, site):
     [rule] = world.objects[POLICY]["spec"]["rules"]
     site.edit_policy(rules=[{**rule, "approval": "Manual"}])
-    key = site.submit()
+    key = world.submit(sites=[{"name": "a", "data": "omop", "query": "SELECT 1 AS one"}])
+    world.settle()
     assert not world.jobs(names.QUERY)
     world.approve_all()
     world.up(key)
-    assert world.jobs(names.QUERY), [
-        (c["type"], c["reason"], c["message"])
-        for c in site.site_jobs[0]["status"]["conditions"] + world.status(key)["conditions"]
-    ]
+    assert world.jobs(names.QUERY)
 
 
 def test_a_restart_verifies_the_same_snapshot(world, site):
@@ -147,6 +145,54 @@ def test_a_query_must_fit_the_dataset(site, data, query, words):
     site.edit_policy(data=[{"name": "omop", "database": DATABASE}, {"name": "files", "claim": "files"}])
     site.submit(query, data)
     assert words in site.condition("Accepted")["message"]
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "words"),
+    [
+        ({"claim": "files"}, {"claim": "files", "subPath": "a", "database": {"url": "sqlite:///b.db"}}, "move that"),
+        ({"claim": "files", "subPath": "b"}, {"claim": "files", "database": {"url": "sqlite:///b.db"}}, "rule all"),
+        ({"database": {"url": "postgresql://x@DB.example.:6432/x?dbname=omop"}}, {"database": DATABASE}, "same budget"),
+    ],
+)
+def test_another_entry_is_no_way_around_a_database(world, site, own, other, words):
+    [rule] = world.objects[POLICY]["spec"]["rules"]
+    budget = {"budget": "patients"} if "database" in own else {}
+    data = [{"name": "own", **own}, {"name": "omop", **other, **budget}]
+    site.edit_policy(data=data, budgets=[{"name": "patients", "epsilon": 8}], rules=[{**rule, "data": ["own"]}])
+    site.submit("SELECT 1" if "database" in own else None, "own")
+    assert words in site.condition("Accepted")["message"]
+
+
+def test_no_rule_gives_a_script_the_password(world, site):
+    [rule] = world.objects[POLICY]["spec"]["rules"]
+    site.edit_policy(rules=[{**rule, "env": ["KEY"], "secrets": ["omop"]}])
+    variable = {"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "omop", "key": "password"}}}
+    world.submit(sites=[{"name": "a", "env": [variable]}])
+    world.settle()
+    assert "has a database's password" in site.condition("Accepted")["message"]
+
+
+@pytest.mark.parametrize(("code", "reason"), [(137, "NotFinished"), (143, "NotFinished"), (139, "QueryFailed")])
+def test_a_stopped_query_is_retried_and_a_crashed_one_is_not(site, code, reason):
+    site.submit()
+    site.end_query(code)
+    assert site.condition("Finished")["reason"] == reason
+
+
+def test_a_step_that_waits_keeps_the_snapshot_unless_the_one_before_is_denied(world, site):
+    sites = [{"name": "a", "data": "omop", "query": "SELECT 1 AS one"}]
+    world.up(world.submit("first", sites=sites, study={"title": "second", "steps": ["first", "second"]}))
+    site.end_query(0, f"{DIGEST} 7")
+    world.submit("again", sites=sites, study={"title": "again", "steps": ["first", "again"]})
+    world.settle()
+    first, again = site.site_jobs
+    assert identify(first["spec"]) == identify(again["spec"])
+    assert site.sweep() == "InUse"
+
+    denied = {**first["spec"], "approval": {"decision": "Denied"}}
+    world.put(names.SITE_JOB, "team-a", first["metadata"]["name"], spec=denied)
+    assert site.sweep() == "Released"
 
 
 @pytest.mark.parametrize("event", ["deleted", "denied", "unlisted"])

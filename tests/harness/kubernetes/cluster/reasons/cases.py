@@ -31,6 +31,7 @@ _DELETION: Final = "it takes several steps: tests/e2e/control_plane/operator/tes
 _AUDIT: Final = "it concerns no job: tests/e2e/control_plane/operator/cli/test_audit.py"
 _LEDGER: Final = "a job shows it as LedgerNotReady: tests/unit/policy/test_budgets.py"
 _TURNS: Final = "it takes a second job: tests/e2e/nodes/test_turns.py"
+_DATABASE: Final = "it needs a database: tests/e2e/nodes/test_machine_databases.py"
 _TRACKER: Final = "it holds up no job: tests/e2e/nodes/test_tracking.py"
 _INITIAL: Final = "it takes a file or a second job: tests/e2e/nodes/test_initial_model.py"
 _SOURCE: Final = "it takes a second job: tests/unit/operator/federatedjob/test_initial_model.py"
@@ -49,6 +50,8 @@ NOT_HERE: Final = {
     Told("FederatedJob", "Accepted", "InitialJobUnusable"): _SOURCE,
     **{Told("FederatedJob", "SitesAvailable", reason): _TURNS for reason in JOB_CONDITIONS["SitesAvailable"].reasons},
     admitted("Queued"): "it lasts one reconcile: tests/unit/operator/federatedjob/test_decisions.py",
+    Told("SiteJob", "Running", "DatabaseUnavailable"): _DATABASE,
+    Told("SiteJob", "Finished", "QueryFailed"): _DATABASE,
     admitted("CopyingModel"): _SOURCE,
     admitted("CopyFailed"): _SOURCE,
     **{Told("SitePolicy", "ChecksValid", reason): _CHECKS for reason in POLICY_CONDITIONS["ChecksValid"].reasons},
