@@ -923,8 +923,8 @@ spec:
                           maxLength: 1024
                           pattern: ^((postgresql|mysql|mariadb|mssql)://([^:@/?#\s]+@)?([A-Za-z0-9_.-]*|\[[0-9a-fA-F:]+\])(:[1-9][0-9]{0,4})?/[^:@/?#\s]+(\?[^#\s]*)?|sqlite:///[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*)$
                         passwordSecret:
-                          description: 'Secret in the policy''s namespace with the password, under the key password. No rule may list it in secrets.
-                            Default: no password. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
+                          description: 'Secret in the policy''s namespace with the password, under the key password. No job may use it. Default:
+                            no password. Allowed: a DNS name of lower-case letters, digits, ''-'' and ''.''.'
                           type: string
                           minLength: 1
                           maxLength: 253

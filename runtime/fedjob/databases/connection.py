@@ -52,7 +52,8 @@ def parse_url(text: str, password: str | None = None) -> URL:
     except exc.ArgumentError, ValueError:
         example = "postgresql://USER:PASSWORD@HOST/DATABASE"
         raise ConfigError(f"not a valid URL; expected {example}, with special characters as %XX") from None
-    if "@" in (url.host or ""):  # or the error of the name's look-up would show the rest of the password
+    after_password = text.partition("://")[2].partition(":")[2].partition("@")[2] if url.password is not None else ""
+    if "@" in after_password:  # or the rest of the password would pass for the host, which an error shows
         raise ConfigError("the URL has several @; write one in a password as %40")
     if url.get_backend_name() not in _DIALECTS:
         raise ConfigError(f"unknown database {url.get_backend_name()}; expected one of {', '.join(_DIALECTS)}")
@@ -63,12 +64,14 @@ def parse_url(text: str, password: str | None = None) -> URL:
 def connect(url: URL, timeout_seconds: int) -> Iterator[Connection]:
     """Open a connection. Raises SnapshotError, also for each error of the driver in the block."""
     dialect = _find_dialect(url)
-    url, arguments = dialect.configure(url, timeout_seconds)
+    configured, arguments = dialect.configure(url, timeout_seconds)
     try:
-        engine = sqlalchemy.create_engine(url, connect_args=arguments, poolclass=sqlalchemy.NullPool)
+        engine = sqlalchemy.create_engine(configured, connect_args=arguments, poolclass=sqlalchemy.NullPool)
         opened = engine.connect()
     except (exc.SQLAlchemyError, TypeError, ValueError, OSError) as e:  # the others are about options in the URL
-        raise SnapshotError(Fault.UNAVAILABLE, f"cannot connect to the database: {quote_error(e)}") from None
+        raise SnapshotError(
+            Fault.UNAVAILABLE, f"cannot connect to {url.database or 'the database'}: {quote_error(e)}"
+        ) from None
     try:
         yield Connection(opened, dialect, timeout_seconds)
     except (exc.DBAPIError, engine.dialect.loaded_dbapi.Error) as e:
@@ -87,7 +90,7 @@ def _explain(error: Exception, dialect: Dialect, timeout_seconds: int) -> Snapsh
         return describe_timeout(timeout_seconds)
     if fault == Fault.UNAVAILABLE:
         return SnapshotError(fault, f"the database has become unavailable: {quote_error(error)}")
-    return SnapshotError(fault, f"the database rejects the query, which must be one SELECT: {quote_error(error)}")
+    return SnapshotError(fault, f"the database rejects the query: {quote_error(error)}; it must be one valid SELECT")
 
 
 def describe_timeout(timeout_seconds: int) -> SnapshotError:

@@ -176,7 +176,7 @@ def _decoded(data: bytes, source: str) -> str:
         return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
-        message = f"got the byte 0x{data[error.start]:02x}, expected UTF-8 text"
+        message = f"got the byte 0x{data[error.start]:02x}, expected UTF-8 text; save the file as UTF-8"
         raise JobFileError(source, [Problem(message, (), line)]) from None
 
 

@@ -201,7 +201,8 @@ def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machi
 
 @pytest.mark.security
 def test_a_patients_value_in_a_databases_error_stays_at_the_site(consortium, sites):
-    leaks = {"postgresql": "CAST(name AS INTEGER)", "mariadb": "EXTRACTVALUE('', CONCAT('~', name))"}
+    duplicate_key = "(SELECT COUNT(*) FROM seq_1_to_9 GROUP BY CONCAT(name, FLOOR(RAND(0) * 2)) LIMIT 1)"
+    leaks = {"postgresql": "CAST(name AS INTEGER)", "mariadb": duplicate_key}
     for number, (site, database) in enumerate(sites.databases.items()):
         document = describe_job(f"leak-{number}", IMAGE, ON_DATABASE, {})
         query = f"SELECT {leaks[database.kind]} AS x FROM patient WHERE name <> 'Another'"

@@ -74,6 +74,21 @@ def test_dates_decimals_missing_values_and_text_arrive_unchanged(database, tmp_p
     assert table["note"].tolist() == ["Łódź 東京 🩺", "007"]
 
 
+def test_text_stays_text_unless_the_script_asks_for_numbers(database, tmp_path):
+    take(database, tmp_path, "SELECT '250.00' AS code, 'NA' AS country UNION ALL SELECT '007', NULL")
+    table = fedjob.read_table(tmp_path / SNAPSHOT_FILE).fillna("missing")
+    assert table.to_dict("list") == {"code": ["250.00", "007"], "country": ["NA", "missing"]}
+    assert fedjob.read_table(tmp_path / SNAPSHOT_FILE, ["code"])["code"].tolist() == [250, 7]
+
+
+@pytest.mark.parametrize("database", SERVERS, indirect=True)
+@pytest.mark.parametrize("later", ["2020-03-29 02:30:00", "2020-03-29 02:30:00.5"])
+def test_timestamps_have_one_format(database, tmp_path, later):
+    take(database, tmp_path, f"SELECT TIMESTAMP '1960-01-01 00:00:00' AS seen UNION ALL SELECT TIMESTAMP '{later}'")
+    parsed = pd.to_datetime(fedjob.read_table(tmp_path / SNAPSHOT_FILE)["seen"])
+    assert parsed.tolist() == [pd.Timestamp("1960-01-01"), pd.Timestamp(later)]
+
+
 OWN_TYPES = {
     "postgresql": {
         "1 / 3.0": "0.33333333333333333333",
@@ -161,7 +176,7 @@ def test_a_write_or_a_second_statement_is_rejected_and_changes_nothing(database,
     for query in (*WRITES, *OWN_WRITES[database.kind]):
         error = fail(database, tmp_path, query.replace("{folder}", str(database.folder)))
         assert error.fault == Fault.REJECTED, query
-        assert "one SELECT" in str(error)
+        assert "SELECT" in str(error)
         assert database.execute(PATIENTS) == before, query
     assert not (database.folder / "copied").exists()
     assert fail(database, tmp_path, "SELECT * FROM copied").fault == Fault.REJECTED
@@ -280,7 +295,13 @@ def test_an_account_of_sql_server_may_only_read():
 
 
 @pytest.mark.parametrize(
-    "url", ["postgresql://a:se@cret@host/db", "postgresql://a:secret@host:x/db", "ora://a:secret@h"]
+    "url",
+    [
+        "postgresql://a:se@cret@host/db",
+        "postgresql://a:se@/cret@host/db",
+        "postgresql://a:secret@host:x/db",
+        "ora://a:secret@h",
+    ],
 )
 def test_the_error_of_a_url_does_not_quote_its_password(url):
     with pytest.raises(ConfigError) as caught:

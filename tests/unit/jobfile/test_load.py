@@ -352,7 +352,7 @@ def test_an_unreadable_file_is_reported_on_one_line(tmp_path: Path) -> None:
     expected = {
         tmp_path / "none.yaml": "{}: cannot read file: No such file or directory",
         tmp_path: "{}: not a regular file",
-        broken: "{}:2: got the byte 0xff, expected UTF-8 text",
+        broken: "{}:2: got the byte 0xff, expected UTF-8 text; save the file as UTF-8",
         large: "{}: larger than 1048576 bytes",
         loop: "{}: cannot read file: Too many levels of symbolic links",
     }

@@ -301,6 +301,8 @@ class Site(Part):
             yield Broken(("dataVersion",), self.data_version, "a version only together with data")
         if self.query is not None and self.data is None:
             yield Broken(("data",), None, "the name of the site's database, as the site has a query")
+        if self.query is not None and not self.query.strip():
+            yield Broken(("query",), self.query, "a SELECT; the query or its file is empty")
         if self.query is not None and names_file(self.query):
             yield Broken(("query",), self.query, "the SQL itself; `fedjob submit` and `fedjob manifest` read the file")
         if self.evaluate_only and self.required:

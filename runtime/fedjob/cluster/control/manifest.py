@@ -14,6 +14,7 @@ from typing import Any
 import yaml
 
 from ...api import FederatedJob
+from ...api.v1alpha1.database import names_file
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
 from ...jobfile import default_image, defaults, delta, synthetic_data, validate
@@ -172,6 +173,8 @@ def _is_omitted(source: Source, folder: Path, name: str) -> bool:
     if name in source.code or name in source.job.spec.trainer.files:
         return False
     if not is_worth_naming(name) or name in REQUIREMENT_FILES:  # the latter have a message of their own
+        return False
+    if names_file(name) and any(site.query for site in source.job.spec.sites):  # the job has its text
         return False
     uploaded = filter(None, (source.model_path, source.base_path))
     if any((folder / name).is_relative_to(os.path.normpath(path)) for path in uploaded):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection
+from dataclasses import replace
 from typing import IO
 
 import numpy as np
@@ -34,7 +35,9 @@ class ParquetFile:
         try:
             self._file = pyarrow.parquet.ParquetFile(file, pre_buffer=False, coerce_int96_timestamp_unit="us")
             stored_names = self._file.schema_arrow.names
-            self._exact_numbers = set(json.loads((self._file.metadata.metadata or {}).get(NUMBERS_KEY, b"[]")))
+            listed = (self._file.metadata.metadata or {}).get(NUMBERS_KEY)
+            self._is_snapshot = listed is not None
+            self._exact_numbers = set(json.loads(listed or b"[]"))
         except pa.ArrowException, OSError, ValueError, TypeError:
             raise ValueError(_DAMAGED) from None
         # pandas stores an index that has no name as such a column.
@@ -45,7 +48,7 @@ class ParquetFile:
         """Return the cells of these columns. Raises ValueError."""
         rows = self._file.metadata.num_rows
         if not rows:
-            raise ValueError("the file has no rows")
+            raise ValueError("the query has returned no rows" if self._is_snapshot else "the file has no rows")
         size = rows * len(positions) * _BYTES_PER_CELL
         self._options.check_size(size, "the unpacked table")
         columns = {}
@@ -58,9 +61,22 @@ class ParquetFile:
                     self._options.check_size(size, "the unpacked table")
             except pa.ArrowException, OSError:
                 raise ValueError(_DAMAGED) from None
-            has_exact_numbers = self._stored_names[position] in self._exact_numbers
-            columns[position] = _to_column(pa.chunked_array(chunks), self.names[position], has_exact_numbers)
+            columns[position] = self._convert(pa.chunked_array(chunks), position)
         return Cells(columns, np.arange(1, rows + 1))
+
+    def _convert(self, values: pa.ChunkedArray, position: int) -> Column:
+        has_exact_numbers = self._stored_names[position] in self._exact_numbers
+        if self._is_snapshot and pa.types.is_timestamp(values.type):
+            return Column(_write_timestamps(values).fill_null(""))
+        column = _to_column(values, self.names[position], has_exact_numbers)
+        has_strings = pa.types.is_string(values.type) and values.null_count < len(values)
+        return replace(column, is_text=self._is_snapshot and has_strings and not has_exact_numbers)
+
+
+def _write_timestamps(values: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return timestamps in one format, which has fractions of a second only if a value does."""
+    seconds = values.cast(pa.timestamp("s", values.type.tz), safe=False)
+    return (seconds if seconds.cast(values.type).equals(values) else values).cast(pa.string())
 
 
 def _to_column(values: pa.ChunkedArray, name: str, has_exact_numbers: bool) -> Column:

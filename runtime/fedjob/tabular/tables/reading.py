@@ -31,6 +31,9 @@ def convert(table: Table, columns: Sequence[str] | None, text: Sequence[str]) ->
     if table.may_have_totals:
         totals.reject_labeled_totals(table, as_text)
 
+    typed_as_text = {position for position in positions.values() if table.get_column(position).is_text}
+    if columns is None:
+        as_text |= typed_as_text
     words = TRUTH if columns is None else DECLARED_TRUTH
     candidates = {}
     for name, position in positions.items():
@@ -47,7 +50,8 @@ def convert(table: Table, columns: Sequence[str] | None, text: Sequence[str]) ->
         if name in numeric:
             found[name] = numeric[name]
         else:
-            found[name] = table.read_strings(position, table.collect_markers(name, text_markers)).to_pandas()
+            own = table.collect_markers(name, () if position in typed_as_text else text_markers)
+            found[name] = table.read_strings(position, own).to_pandas()
     return pd.DataFrame(found, copy=False)
 
 

@@ -21,10 +21,12 @@ class Column:
     text: each cell as a string without padding, and "" if it is empty.
     stored: the cells that a workbook or a Parquet file stores as numbers, with NaN for the others. They need no
     parsing, so their decimal mark is never in doubt.
+    is_text: a database has typed it as text, so a code such as 007 is no number, and NA is no missing value.
     """
 
     text: pa.ChunkedArray
     stored: Floats | None = None
+    is_text: bool = False
 
 
 @dataclass(frozen=True)
