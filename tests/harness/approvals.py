@@ -42,9 +42,11 @@ def reviewed(job: StoredJob, policy: StoredPolicy | None = None) -> Review:
     return review(job, policy or stored_policy(), NOW)
 
 
-def changed_after_approval(before: dict[str, Any], after: dict[str, Any]) -> StoredJob:
+def changed_after_approval(
+    before: dict[str, Any], after: dict[str, Any], policy: StoredPolicy | None = None
+) -> StoredJob:
     """Return a SiteJob that was approved with some fields of its spec, and now has others."""
     job = stored_job(**before)
-    patch = answers.approve(job, reviewed(job).state, job.digest, "alice", lifts_denial=False)
+    patch = answers.approve(job, reviewed(job, policy).state, job.digest, "alice", lifts_denial=False)
     assert patch is not None
     return stored_job(annotations=patch["metadata"]["annotations"], **after, **patch["spec"])

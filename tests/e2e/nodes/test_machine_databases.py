@@ -1,5 +1,6 @@
 """The OMOP example, with a site on PostgreSQL in the hub's cluster and one on MariaDB on a machine."""
 
+import contextlib
 import json
 import re
 import shutil
@@ -70,17 +71,29 @@ def run_on_exports(sites, folder):
     return next(folder.glob("*-series-01"))
 
 
+def list_deciders(machine):
+    """Return the commands of both sites' administrators."""
+    return machine.run, lambda *words: machine.run_at_hub(*words, "-n", TEAM)
+
+
 def approve(machine):
-    """Approve the study at both sites, and return what they have shown."""
-    until("the machine to ask", lambda: STEPS[0] in machine.run("approvals"), 120)
-    shown = machine.run("approve", STEPS[0], "--study", "--yes")
-    return shown, machine.run_at_hub("approve", STEPS[0], "--study", "--yes", "-n", TEAM)
+    """Approve the study at both sites, once they show its query."""
+
+    def count_requests():
+        jobs = machine.hub.admin.list(names.SITE_JOB, TEAM)
+        return sum("NeedsApproval" in json.dumps(each.get("status")) for each in jobs)
+
+    until("both steps to ask at both sites", lambda: count_requests() == 4, 120)
+    for decide in list_deciders(machine):
+        assert "LEFT JOIN death d" in decide("approvals", STEPS[0])
+        shown = json.loads(decide("approvals", STEPS[0], "-o", "json"))
+        decide("approve", STEPS[0], "--digest", shown["studyApproval"]["digest"], "--timeout=60s")
 
 
 def test_the_example_gives_the_results_of_exported_files(machine, sites, study, tmp_path):
     expected = run_on_exports(sites, tmp_path)
     machine.run_at_hub("submit", "job.yaml", "-n", TEAM)
-    assert all("LEFT JOIN death d" in shown for shown in approve(machine))
+    approve(machine)
     study[0].complete()
     for database in sites.databases.values():
         database.execute("DELETE FROM death WHERE person_id < 100")
@@ -105,11 +118,9 @@ def test_a_withdrawal_deletes_the_snapshot(machine, sites, study):
     study[1].wait("to start", lambda: bool(study[1].pods(names.CLIENT)))
     assert len(sites.list_snapshots()) == 2
 
-    machine.run("deny", re.findall(r"study-\w{12}", machine.run("approvals"))[-1], "--reason=consent", "--yes")
-    until("the machine's snapshot to go", lambda: len(sites.list_snapshots()) == 1, 120)
-    identifier = re.findall(r"study-\w{12}", machine.run_at_hub("approvals", "-n", TEAM))[-1]
-    machine.run_at_hub("deny", identifier, "--reason=consent", "--yes", "-n", TEAM)
-    sites.await_deletion()
+    for left, decide in zip((1, 0), list_deciders(machine), strict=True):
+        decide("deny", re.findall(r"study-\w{12}", decide("approvals"))[-1], "--reason=consent", "--yes")
+        until("the site's snapshot to go", lambda left=left: len(sites.list_snapshots()) == left, 120)
 
 
 def describe_training(sites, name, query, **spec):
@@ -120,19 +131,19 @@ def describe_training(sites, name, query, **spec):
 
 def test_a_database_that_is_down_is_a_wait_also_with_masks(consortium, sites):
     sites.configure(pods=OWN_VOLUMES)
-    for database in sites.databases.values():
-        database.stop()
-    masks = {"secureAggregation": "Masks"}
-    with consortium.submit(describe_training(sites, "patient", QUERY, privacy=masks)) as job:
+    document = describe_training(sites, "patient", QUERY, privacy={"secureAggregation": "Masks"})
+    document["spec"]["sites"].append({**document["spec"]["sites"][0], "name": "hospital-b"})
 
-        def count_waiting():
-            return sum("DatabaseUnavailable" in json.dumps(each.get("status")) for each in job.site_jobs())
+    def count_waiting():
+        return sum("DatabaseUnavailable" in json.dumps(each.get("status")) for each in job.site_jobs())
 
-        try:
-            job.wait("to wait for both databases", lambda: count_waiting() == 2, 180)
-        finally:
+    with contextlib.ExitStack() as running:
+        with contextlib.ExitStack() as outage:
             for database in sites.databases.values():
-                database.start()
+                database.stop()
+                outage.callback(database.start)
+            job = running.enter_context(consortium.submit(document))
+            job.wait("to wait for the databases", lambda: count_waiting() == 3, 180)
         job.complete()
         assert job.restarts(names.CLIENT) == 0
 

@@ -9,7 +9,7 @@ from fedjob.cli.approvals.list_text import render_list
 from fedjob.cli.approvals.review_text import render_review
 from fedjob.trust.approvals.stored import StoredPolicy
 from fedjob.trust.policy.approval import covered
-from harness.approvals import changed_after_approval, reviewed, stored_job, stored_policy
+from harness.approvals import MANUAL, changed_after_approval, reviewed, stored_job, stored_policy
 from harness.kubernetes.samples import sample
 from harness.policies import NOW, TRAINER
 
@@ -111,3 +111,12 @@ def test_an_unknown_budget_is_neither_free_nor_absent(policy):
     section = text.partition("Privacy budget\n")[2].partition("\n\n")[0]
     assert "UNKNOWN" in section
     assert not re.search(r"ε 0\b|leaves|none", section)
+
+
+def test_the_page_shows_a_query_and_how_it_has_changed():
+    before, after = ({"data": "omop", "query": f"SELECT {column}\nFROM person\n"} for column in ("age", "name"))
+    database = {"name": "omop", "database": {"url": "postgresql://db/omop"}}
+    policy = stored_policy(data=[database], storage={}, rules=[{**MANUAL, "inlineCode": "Allow"}])
+    assert "SELECT age" in page(stored_job(**before), policy)
+    assert stored_job(**before).digest != stored_job(**after).digest
+    assert re.search(r"-.*SELECT age\n.*\+.*SELECT name", page(changed_after_approval(before, after, policy), policy))

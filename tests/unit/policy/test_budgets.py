@@ -400,3 +400,11 @@ def test_the_status_of_a_policy_tells_what_is_spent_and_remembers_the_length_of_
     assert full["conditions"][0]["reason"] == "LedgerFull"
     removed = policy_status({**raw, "spec": {}}, [], None, None, NOW)
     assert (removed["ledgerEntries"], "budgets" in removed) == (2, False)
+
+
+def test_all_queries_on_a_database_share_its_budget() -> None:
+    entry = {"name": "ct", "database": {"url": "postgresql://db/omop"}, "budget": "patients"}
+    policy = {**POLICY, "data": [entry], "rules": [{**RULE, "inlineCode": "Allow", "approval": "Manual"}]}
+    first = judged(policy, changed(JOB, "job/uid", "another") | {"query": "SELECT 1"}, uid="old")
+    assert first.verdict.reason == "NeedsApproval"
+    assert "would bring it to" in judged(policy, JOB | {"query": "SELECT 2"}, first.quote.charge).verdict.message

@@ -82,6 +82,18 @@ def list_leaves(value, path=()):
         yield path, value
 
 
+def test_a_study_cannot_vary_its_query():
+    approved = describe(data="omop", query="SELECT age FROM person")
+    site = Site(describe())
+    database = {"name": "omop", "database": {"url": "postgresql://db/omop"}}
+    site.policy = PolicySpec.model_validate({"rules": [MANUAL], "data": [database], "storage": {}})
+    site.approve(approved)
+    assert site.judge(approved).status == "True"
+    assert site.judge(approved | {"query": "SELECT name FROM person"}, "2").reason == "NeedsApproval"
+    with pytest.raises(ValidationError):
+        Variation.model_validate({"field": "query", "values": ["SELECT 1"]})
+
+
 @pytest.mark.integration
 def test_only_declared_changes_stay_covered():
     approved = describe(data="scans", examples=100, privacy={"secureAggregation": "Masks", "differential": NOISE})
