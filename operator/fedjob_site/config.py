@@ -337,14 +337,14 @@ def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | No
     for (name, (path, budget)), (other, (other_path, other_budget)) in combinations(data.items(), 2):
         if budget != other_budget and overlap(path, other_path):
             yield f"{name} ({path}) overlaps {other} ({other_path}), which has another budget; give both the same"
-    files = {
+    database_files = {
         each.name: config.data_folders[each.name] / each.database.file
         for each in config.policy.data
         if each.database is not None and each.database.is_file
     }
-    for name, file in files.items():
+    for name, file in database_files.items():
         for other, folder in config.data_folders.items():
-            if other not in files and overlap(file, folder):
+            if other not in database_files and overlap(file, folder):
                 yield f"data {other} ({folder}) has the database of data {name}; keep that in a folder of its own"
 
 

@@ -51,7 +51,7 @@ def study(sites, cluster, tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(EXAMPLE, tmp_path / "study"))
     Path("job.yaml").write_text(Path("job.yaml").read_text().replace("north", IN_CLUSTER).replace("south", MACHINE))
     yield [Submitted(cluster, name) for name in STEPS]
-    for name in STEPS:
+    for name in reversed(STEPS):  # the pod of the second has mounted the claim of the first
         if cluster.admin.get(names.FEDERATED_JOB, TEAM, name):
             Submitted(cluster, name).delete()
     sites.await_deletion()

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+import yaml
 from typer.testing import CliRunner
 
 from fedjob.jobfile import JobFileError
@@ -114,3 +115,14 @@ def test_the_help_of_the_command_shows_flags_without_a_value():
     shown = CliRunner().invoke(app, ["join", "--help"]).output
     assert "--start" in shown
     assert "<bool>" not in shown
+
+
+def test_a_folder_of_files_may_not_contain_a_database():
+    database = {"name": "omop", "path": "/srv/exports/omop", "database": {"url": "sqlite:///omop.db"}}
+    document = {
+        "engine": "Podman",
+        "policy": {"rules": []},
+        "data": [database, {"name": "all", "path": "/srv/exports"}],
+    }
+    [overlap] = config.find_overlaps(parse(yaml.safe_dump(document)), HOME)
+    assert "has the database of data omop" in overlap
