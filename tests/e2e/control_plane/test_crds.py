@@ -52,6 +52,8 @@ def refusal(admin: Kube, namespace: str, document: Any, call: Any = make) -> str
 @pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_every_example_is_accepted_as_it_is(admin: Kube, namespace: str, path: Path) -> None:
     for document in yaml.safe_load_all(path.read_text()):
+        for site in (site for site in document["spec"]["sites"] if "query" in site):  # as `fedjob manifest` does
+            site["query"] = path.with_name(site["query"]).read_text()
         made = make(admin, namespace, document)
         assert validate({**document, "spec": made["spec"]}) == validate(document), (
             "no other workflow's default is added"
@@ -132,6 +134,7 @@ JOB_RULES = [
     ("spec/sites/0/resources/limits", {"a b": "1"}, "a Kubernetes resource name"),
     ("spec/sites/0/resources/requests", {"a b": "1"}, "a Kubernetes resource name"),
     ("spec/sites/0/env", [{"name": "FEDJOB_DATA", "value": ""}], "must not start with the reserved prefix FEDJOB_"),
+    ("spec/sites/1", {"name": "b", "query": "SELECT 1"}, "data: must name the site's database"),
     ("spec/sites/1", {"name": "b", "dataVersion": "v3"}, "dataVersion: must not be set without data"),
     ("spec/model", {"masterWeights": False, "exchange": {"params": "Diff"}}, "model.masterWeights: must be true"),
     ("spec", {**AGGREGATED, "workflow": {"type": "FedOpt", "rounds": 1}, "model": {"masterWeights": False}}, "model.masterWeights: must be true"),
@@ -315,7 +318,15 @@ BUDGETED = {
     "data": [{"name": "ct", "claim": "ct", "budget": "patients"}, {"name": "open", "claim": "open"}],
     "rules": [{"name": "a", "images": [{"repository": "a.example/*"}]}],
 }
+WITH_DATABASE = {"storage": {}, "data": [{"name": "omop", "database": {"url": "postgresql://db/omop"}}], "rules": []}
 OTHER_RULES = [
+    *[(SITE_POLICY, "spec", changed(WITH_DATABASE, path, value), why) for path, value, why in (
+        ("storage", None, "must be set with a database"),
+        ("data/0/claim", "files", "must not be set for a database's server"),
+        ("data/0/readOnly", False, "must be true for a database"),
+        ("data/0/database/url", "postgresql://db/omop?password=a", "must not have a password"),
+        ("data/0/database/passwordSecret", "fj-a", "must not be an object owned by fedjob"),
+    )],
     *[(SITE_POLICY, "spec", changed(BUDGETED, path, value), why) for path, value, why in (
         ("pods", None, "must be set with budgets"),
         ("pods/stateClaim", "open", "must be set with budgets"),
