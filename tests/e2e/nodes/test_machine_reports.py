@@ -12,7 +12,7 @@ import yaml
 
 from fedjob.api.v1alpha1.database import digest_query
 from fedjob_operator import names
-from harness.databases import PASSWORD
+from harness.databases import PASSWORD, READER
 from harness.kubernetes.cluster.installation import SYSTEM
 from harness.kubernetes.cluster.job_fixture import TEAM, local_model
 from harness.kubernetes.kube import until
@@ -201,8 +201,9 @@ def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machi
 
 @pytest.mark.security
 def test_a_patients_value_in_a_databases_error_stays_at_the_site(consortium, sites):
-    duplicate_key = "(SELECT COUNT(*) FROM seq_1_to_9 GROUP BY CONCAT(name, FLOOR(RAND(0) * 2)) LIMIT 1)"
-    leaks = {"postgresql": "CAST(name AS INTEGER)", "mariadb": duplicate_key}
+    strict_cast = "CREATE FUNCTION to_integer(name TEXT) RETURNS INT RETURN name"  # MariaDB's CAST only warns
+    sites.databases[sites.machine.name].execute(strict_cast, f"GRANT EXECUTE ON omop.* TO {READER}")
+    leaks = {"postgresql": "CAST(name AS INTEGER)", "mariadb": "to_integer(name)"}
     for number, (site, database) in enumerate(sites.databases.items()):
         document = describe_job(f"leak-{number}", IMAGE, ON_DATABASE, {})
         query = f"SELECT {leaks[database.kind]} AS x FROM patient WHERE name <> 'Another'"
