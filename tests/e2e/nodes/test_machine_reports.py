@@ -16,7 +16,7 @@ from harness.databases import PASSWORD, READER
 from harness.kubernetes.cluster.installation import SYSTEM
 from harness.kubernetes.cluster.job_fixture import TEAM, local_model
 from harness.kubernetes.kube import until
-from harness.machine import database_sites, host
+from harness.machine import daemons, database_sites, host
 from harness.machine.consortium import IMAGE, IN_CLUSTER, STEADY
 from harness.machine.site import DATA, describe_job
 
@@ -182,7 +182,10 @@ def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machi
         assert len(sites.list_snapshots()) == 2
         for database in sites.databases.values():
             database.execute("INSERT INTO patient VALUES ('Another')")
-        machine.reboot()
+        if machine.engine == "Slurm":  # after a reboot, it would count the lost task as running
+            daemons.preempt(machine.host)
+        else:
+            machine.reboot()
         job.delete_pod(names.CLIENT, IN_CLUSTER)
         job.complete()
         assert job.model() == expected_model

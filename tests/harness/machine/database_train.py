@@ -43,6 +43,6 @@ while fedjob.is_running():
         if not marker.exists():
             marker.touch()
             look_around(*sys.argv[2:])
-            say("hanging now")
+            say("hanging", "now")  # in two parts, as the log also has this file
             time.sleep(3600)
     fedjob.send(fedjob.FLModel(params={"w": model.params["w"] / 3 + np.frombuffer(digest, np.uint8)}))
