@@ -193,7 +193,7 @@ def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machi
 
     for site, log in logs.items():
         assert "route: False" in log
-        assert "tls.crt" in log
+        assert re.search(r"cohort.parquet b.PAR1", log)  # the script has read its files
         assert PASSWORD not in log
         [digest] = set(re.findall(r"snapshot: (\w+)", log))
         entries = sites.read_audit(site, job.name)
