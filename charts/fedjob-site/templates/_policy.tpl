@@ -1,5 +1,8 @@
 {{/* The spec of the SitePolicy, without data and caBundle. */}}
 {{- define "fedjob-site.policy" -}}
+{{- range .Values.data }}
+{{- if not (or .claim .database) }}{{ fail (printf "data %s: needs 'claim' for files, or 'database'" .name) }}{{ end }}
+{{- end }}
 {{- $policy := deepCopy .Values.policy }}
 {{- with (include "fedjob-site.metrics" . | fromYaml).clientsFrom }}{{ $_ := set $policy "metrics" (dict "scrapeFrom" .) }}{{ end }}
 {{- if and $policy.webhook (.Values.console | default dict).url }}
