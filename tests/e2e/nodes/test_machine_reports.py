@@ -162,10 +162,27 @@ def sites(machine):
         yield made
 
 
+def insert_rows_and_kill(job, sites):
+    machine = sites.machine
+    job.wait("to hang", lambda: job.printed(IN_CLUSTER, "hanging now"), 240)
+    job.wait("to hang", lambda: "hanging now" in machine.read_logs(job.name), 240)
+    assert len(sites.list_snapshots()) == 2
+    for database in sites.databases.values():
+        database.execute("INSERT INTO patient VALUES ('Another')")
+    if machine.engine == "Slurm":  # after a reboot, it would count the lost task as running
+        daemons.preempt(machine.host)
+    else:
+        machine.reboot()
+    job.delete_pod(names.CLIENT, IN_CLUSTER)
+
+
 @pytest.mark.security
-def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machine, sites, tmp_path):
+@pytest.mark.parametrize("is_killed", [False, pytest.param(True, marks=pytest.mark.nightly)])
+def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machine, sites, tmp_path, is_killed):
+    for database in sites.databases.values():
+        database.execute("DELETE FROM patient WHERE name = 'Another'")
     query = "SELECT name FROM patient ORDER BY name"
-    document = describe_job("cohort", IMAGE, ON_DATABASE, {}, workflow={"rounds": 3})
+    document = describe_job("killed" if is_killed else "cohort", IMAGE, ON_DATABASE, {}, workflow={"rounds": 3})
     document["spec"]["sites"] = sites.describe_sites(query)
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(document))
     urls = [f"--data=omop-{site}={database.owner_url}" for site, database in sites.databases.items()]
@@ -174,21 +191,13 @@ def test_a_script_gets_one_snapshot_and_no_way_to_the_database(consortium, machi
     folders = {IN_CLUSTER: names.STATE_FOLDER, machine.name: "$FEDJOB_OUTPUT"}
     for site in document["spec"]["sites"]:
         database = sites.databases[site["name"]]
-        site["args"] = [folders[site["name"]], database.host, str(database.port)]
+        site["args"] = [database.host, str(database.port), *([folders[site["name"]]] if is_killed else [])]
     with consortium.submit(document) as job:
-        job.wait("to hang", lambda: job.printed(IN_CLUSTER, "hanging now"), 240)
-        job.wait("to hang", lambda: "hanging now" in machine.read_logs(job.name), 240)
-        logs = {site: sites.read_logs(site, job.name, names.CLIENT) for site in folders}
-        assert len(sites.list_snapshots()) == 2
-        for database in sites.databases.values():
-            database.execute("INSERT INTO patient VALUES ('Another')")
-        if machine.engine == "Slurm":  # after a reboot, it would count the lost task as running
-            daemons.preempt(machine.host)
-        else:
-            machine.reboot()
-        job.delete_pod(names.CLIENT, IN_CLUSTER)
+        if is_killed:
+            insert_rows_and_kill(job, sites)
         job.complete()
         assert job.model() == expected_model
+        logs = {site: sites.read_logs(site, job.name, names.CLIENT) for site in folders}
         sites.await_deletion()
 
     for site, log in logs.items():

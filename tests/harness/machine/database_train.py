@@ -1,6 +1,7 @@
 """A script whose model depends on every byte of its data, and which looks for a way to the database.
 
-Arguments, if any: a folder that outlasts restarts, and the database's host and port. The first start then hangs.
+Arguments, if any: the database's host and port, and optionally a folder that outlasts restarts, with which the first
+start hangs.
 """
 
 import contextlib
@@ -39,10 +40,9 @@ while fedjob.is_running():
     digest = hashlib.sha256(Path(os.environ["FEDJOB_DATA"]).read_bytes()).digest()
     say("snapshot:", digest.hex())
     if sys.argv[1:] and model.current_round == 1:
-        marker = Path(os.path.expandvars(sys.argv[1]), "has-hung")
-        if not marker.exists():
+        look_around(*sys.argv[1:3])
+        if sys.argv[3:] and not (marker := Path(os.path.expandvars(sys.argv[3]), "has-hung")).exists():
             marker.touch()
-            look_around(*sys.argv[2:])
             say("hanging", "now")  # in two parts, as the log also has this file
             time.sleep(3600)
     fedjob.send(fedjob.FLModel(params={"w": model.params["w"] / 3 + np.frombuffer(digest, np.uint8)}))

@@ -8,7 +8,6 @@ only the fixed words below. The database's message and the number of rows stay i
 
 from __future__ import annotations
 
-import signal
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -30,7 +29,7 @@ _SOON_SECONDS: Final = 1.0
 _FIRST_PAUSE_SECONDS: Final = 5.0
 _LONGEST_PAUSE_SECONDS: Final = 300.0
 _CONNECTING_SECONDS: Final = 60.0  # in which a retry does not yet show that the database is back
-_STOP_CODES: Final = (128 + signal.SIGTERM, 128 + signal.SIGKILL)
+_STOP_CODES: Final = (137, 143)  # after SIGKILL and SIGTERM
 _AT_THE_SITE: Final = "the site's administrator can read why"
 _QUERYING: Final = State(FALSE, QUERYING, "the site runs the job's query")
 _FAILURES: Final[dict[int, str]] = {

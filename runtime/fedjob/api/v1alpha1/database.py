@@ -3,7 +3,6 @@
 import hashlib
 import re
 from collections.abc import Iterator
-from pathlib import PurePosixPath
 from typing import Annotated, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -84,9 +83,9 @@ class Database(QueryLimits):
         return parts.port or DEFAULT_PORTS[parts.scheme]
 
     @property
-    def file(self) -> PurePosixPath:
+    def file(self) -> str:
         """The path of SQLite's file, below the entry's folder."""
-        return PurePosixPath(self.url.removeprefix("sqlite:///"))
+        return self.url.removeprefix("sqlite:///")
 
     @property
     def address(self) -> str:

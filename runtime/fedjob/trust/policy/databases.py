@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import PurePosixPath
 
 from fedjob.api import PolicySpec, SiteJobSpec
 from fedjob.api.v1alpha1.database import Database
@@ -49,4 +48,9 @@ def _find_other_ways(policy: PolicySpec, spec: SiteJobSpec) -> Iterator[Objectio
 def _contains_database(files: DataVolume, other: DataVolume) -> bool:
     if other.database is None or other.claim != files.claim:
         return False
-    return PurePosixPath(other.sub_path or "", other.database.file).is_relative_to(files.sub_path or "")
+    folder = _split(files.sub_path or "")
+    return _split(f"{other.sub_path or ''}/{other.database.file}")[: len(folder)] == folder
+
+
+def _split(path: str) -> list[str]:
+    return [part for part in path.split("/") if part not in ("", ".")]
