@@ -14,6 +14,7 @@ NAMES["runtime/fedjob/cli/sign.py"] = 1  # a proposed name for an entry of a pol
 NAMES["runtime/fedjob/jobfile/job_series.py"] = 1  # the end of a long job name
 NAMES["runtime/fedjob/trust/approvals/proposal.py"] = 1  # the ID of a study approval, which a person types
 NAMES["runtime/fedjob/api/metric_names.py"] = 1  # the end of a long name of a metric
+NAMES["runtime/fedjob/local/paths.py"] = 1  # the folder of a snapshot
 # Recognized once, and then bound to a whole digest.
 FORMER_APPROVALS = {"operator/fedjob_operator/resources/legacy.py": 1}
 

@@ -82,6 +82,7 @@ def test_only_keys_are_closed_to_whom_the_umask_lets_in() -> None:
                 p
                 for p in SOURCES
                 if p.name not in ("certificates.py", "processes.py", "identity.py", "sign.py", "hub_backup.py")
+                and p.parts[-2:] != ("local", "snapshots.py")  # patients' rows, from behind a password
                 and "fedjob_site" not in p.parts
             ),
         )

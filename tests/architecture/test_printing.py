@@ -23,6 +23,7 @@ EXEMPT = {
     "runtime/fedjob/jobfile/reference.py",  # pages made from our own schema
     "runtime/fedjob/trust/security/handshake_log.py",  # gRPC's lines, parsed and written anew
     "runtime/fedjob/errors.py",  # of the processes that make the first model: their own words, and a name in the job
+    "runtime/fedjob/databases/__main__.py",  # to the log of a site's query
     "runtime/fedjob/local/subreaper.py",  # to a site's log file
     "runtime/fedjob/local/pool/fork_server.py",  # the same
     "runtime/fedjob/local/pool/script.py",  # the same

@@ -9,6 +9,8 @@ import pytest
 from harness.sources import nodes, offenders
 
 WRITERS = {
+    "runtime/fedjob/databases/snapshot.py": "an empty lock; the snapshot is synced, and verified before each use",
+    "runtime/fedjob/databases/__main__.py": "a termination message; without it, the site verifies the snapshot again",
     "runtime/fedjob/pretrained/bundle.py": "a base model, which is verified before each use",
     "runtime/fedjob/pretrained/fetch.py": "chunks of a base model: each has a digest, and what is damaged is asked again",
     "runtime/fedjob/pretrained/source.py": "a temporary copy for the scripts of a local run",

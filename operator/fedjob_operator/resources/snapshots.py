@@ -76,7 +76,7 @@ class SnapshotRegister:
     def find_latest(self, assignment: _Raw, present: Collection[str]) -> Snapshot | None:
         """Return the last snapshot of a job, or of its study, even if it is deleted.
 
-        present: the UIDs of the jobs with the same key at the site. A study that is submitted anew has only new ones.
+        present: the UIDs of the jobs with the same key at the site. A study that is submitted again has only new ones.
         """
         key = identify(assignment)
         uids = {assignment["job"]["uid"], *present}

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import importlib
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, cast
+from typing import Final
 
 import sqlalchemy
 from sqlalchemy import URL, exc
@@ -14,15 +13,16 @@ from sqlalchemy import URL, exc
 from ..api.snapshot_orders import Fault
 from ..base.text.sanitize import one_line
 from ..errors import ConfigError
+from . import mysql, postgresql, sqlite, sqlserver
 from .dialect import Dialect, Result, SnapshotError
 
-_DIALECTS: Final = {
-    "postgresql": "postgresql",
-    "postgres": "postgresql",
-    "mysql": "mysql",
-    "mariadb": "mysql",
-    "sqlite": "sqlite",
-    "mssql": "sqlserver",
+_DIALECTS: Final[dict[str, Dialect]] = {
+    "postgresql": postgresql,
+    "postgres": postgresql,
+    "mysql": mysql,
+    "mariadb": mysql,
+    "sqlite": sqlite,
+    "mssql": sqlserver,
 }
 _MESSAGE_BYTES: Final = 1000
 
@@ -81,7 +81,7 @@ def connect(url: URL, timeout_seconds: int) -> Iterator[Connection]:
 
 
 def _find_dialect(url: URL) -> Dialect:
-    return cast(Dialect, importlib.import_module(f"{__package__}.{_DIALECTS[url.get_backend_name()]}"))
+    return _DIALECTS[url.get_backend_name()]
 
 
 def _explain(error: Exception, dialect: Dialect, timeout_seconds: int) -> SnapshotError:

@@ -28,7 +28,7 @@ _LOCK_FILE: Final = ".lock"
 _PARTIAL_FILE: Final = ".partial"
 _ROWS_CHANGED: Final = (
     "the job's snapshot is gone, and the database now returns other rows, or another order; to go on with the present "
-    "rows, change the query, if only by a comment, or start the job or the whole study anew"
+    "rows, change the query, if only by a comment, or start the job or the whole study again"
 )
 
 
@@ -50,7 +50,7 @@ def provide_snapshot(
     partial = folder / _PARTIAL_FILE
     try:
         # Two jobs of a study may start at once.
-        with (folder / _LOCK_FILE).open("a") as lock:
+        with (folder / _LOCK_FILE).open("ab") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             if exists(file) and expected_digest in (None, digest := _digest_file(file)):
                 return Receipt(digest, pq.read_metadata(file).num_rows)

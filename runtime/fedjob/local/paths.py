@@ -91,7 +91,7 @@ def group_by_data(run: Run) -> dict[Path, list[str]]:
 def warn_of_shared_data(readers: Mapping[Path, list[str]]) -> None:
     """Log each path that several sites read."""
     for path, sites in readers.items():
-        if len(sites) > 1 and path.match(f"{SNAPSHOTS}/*/{SNAPSHOT_FILE}"):
+        if len(sites) > 1 and path.parts[-3:-2] == (SNAPSHOTS,):
             log.warning("data: %s have the same database and query, so they get the same rows", names_text(sites))
         elif len(sites) > 1:
             log.warning(

@@ -44,7 +44,7 @@ def _provide(run: Run, site: Site, folder: Path) -> None:
     at_site = find_database(policy.spec, site.data) if policy else None
     orders = Orders(url=database.url, query=site.query, limits=at_site.limits if at_site else QueryLimits())
 
-    make_folder(folder.parent, 0o700)
+    make_folder(folder.parent, 0o700)  # the database may not let other accounts read these rows
     make_folder(folder)
     record = folder.with_suffix(".sha256")
     expected_digest = record.read_text(encoding="ascii") if exists(record) else None

@@ -40,7 +40,7 @@ _FAILURES: Final[dict[int, str]] = {
     Fault.UNFIT_COLUMN: "a column of the query's result has no name of its own, binary data or an invalid date; "
     f"{_AT_THE_SITE}",
     Fault.ROWS_CHANGED: "the site no longer has the job's snapshot, and its database now returns other rows; to go on "
-    "with those, change the query, if only by a comment, or submit the job or the whole study anew",
+    "with those, change the query, if only by a comment, or submit the job or the whole study again",
     Fault.UNWRITABLE: f"the site's volume for state is full or read-only; {_AT_THE_SITE}",
 }
 
@@ -127,7 +127,7 @@ def _follow(context: Context, script: SiteStep, job: BatchJob, wanted: Create, w
 
 
 def has_lost_claim(pods: tuple[Pod, ...], snapshot: Snapshot) -> bool:
-    """Return whether a pod waits because somebody has deleted the claim of a snapshot."""
+    """Return whether a pod waits because the claim of a snapshot was deleted."""
     return any(pod.problem == "VolumeNotFound" and f" {snapshot.claim} " in pod.words for pod in pods)
 
 
