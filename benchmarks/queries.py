@@ -55,8 +55,12 @@ def _compare(kind: str, rows: int, folder: Path) -> dict[str, Any]:
         create = _CREATE.format(timestamp="TIMESTAMP" if kind == "postgresql" else "DATETIME")
         # The count caches the table, so that the first reader has no disadvantage.
         database.execute(create, _FILL[kind].format(rows=rows), "SELECT COUNT(source) FROM measurement")
+        url = database.url()
+        if kind == "mariadb":  # pandas' driver cannot send the tests' password, which is not Latin-1
+            database.execute(f"ALTER USER {databases.READER} IDENTIFIED BY ''")
+            url = database.url(has_password=False)
         for reader in READERS:
-            command = [sys.executable, _SCRIPT, reader, database.url(), "SELECT * FROM measurement", emptied(folder)]
+            command = [sys.executable, _SCRIPT, reader, url, "SELECT * FROM measurement", emptied(folder)]
             start = time.perf_counter()
             done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
             seconds[reader] = round(time.perf_counter() - start, 1)
