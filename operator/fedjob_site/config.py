@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
@@ -337,6 +337,11 @@ def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | No
     for (name, (path, budget)), (other, (other_path, other_budget)) in combinations(data.items(), 2):
         if budget != other_budget and overlap(path, other_path):
             yield f"{name} ({path}) overlaps {other} ({other_path}), which has another budget; give both the same"
+    yield from _find_exposed_databases(config, overlap)
+
+
+def _find_exposed_databases(config: Config, overlap: Callable[[Path, Path], bool]) -> Iterator[str]:
+    """Yield each dataset of files whose folder contains the file of an SQLite database."""
     database_files = {
         each.name: config.data_folders[each.name] / each.database.file
         for each in config.policy.data

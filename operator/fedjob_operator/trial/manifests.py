@@ -226,11 +226,14 @@ def _list_writable_mounts(pod: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def supporting_objects(script: client.ClientContext, created_job: Raw) -> list[Manifest]:
     """Return the objects that the pod needs, in order. It cannot start before the last, and so without a NetworkPolicy."""
-    needed = [client.network_policy(script), *script.own_claims, client.config_map(script)]
+    if script.spec.query:
+        needed = query.supporting_objects(script)
+    else:
+        needed = [client.network_policy(script), *script.own_claims, client.config_map(script)]
     metadata = created_job["metadata"]
     reference = owner_reference(Owner(names.JOB, metadata["namespace"], metadata["name"], metadata["uid"]))
     del reference["blockOwnerDeletion"]  # some clusters allow it only with a right on the finalizers of Jobs
-    found = copy.deepcopy(query.supporting_objects(script) if script.spec.query else needed)
+    found = copy.deepcopy(needed)
     for manifest in found:
         manifest["metadata"]["ownerReferences"] = [reference]
         del manifest["metadata"]["labels"][names.MANAGED_BY]

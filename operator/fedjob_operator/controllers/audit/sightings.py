@@ -30,12 +30,8 @@ Facts = Mapping[str, Any]
 _BY_A_RULE = ("Accepted", "NeedsApproval")
 UNRECORDED = "the site's audit log cannot record the start; see the condition Audited of its SitePolicy"
 _REPLACED = "Replaced"
-_ROUTINE = (
-    "Pending",
-    "Querying",
-    "FetchingBase",
-    "Running",
-)  # their messages tell of a start, or repeat the last failure
+# Their messages tell of a start, or repeat the last failure.
+_ROUTINE = ("Pending", "Querying", "FetchingBase", "Running")
 _NUMBER = re.compile(r"[\d.]+")
 
 

@@ -78,13 +78,12 @@ def parse_published_schema(text: str) -> dict[str, Any]:
         raise ValueError(f"not valid JSON in its line {e.lineno}; give the content of a schema.json") from None
     except RecursionError:
         schema = None
-    resources = schema.get("resources") if isinstance(schema, dict) and "fields" not in schema else None
-    is_package = isinstance(resources, list) and resources and all(map(_is_named, resources))
-    tables = [each.get("schema") for each in resources] if resources and is_package else [schema]
-    if not (
-        all(map(_is_table_schema, tables))
-        and _is_shallow(schema, _MOST_SCHEMA_DEPTH + _PACKAGE_DEPTH * bool(is_package))
-    ):
+    if _is_package(schema):
+        tables = [resource.get("schema") for resource in schema["resources"]]
+        depth = _MOST_SCHEMA_DEPTH + _PACKAGE_DEPTH
+    else:
+        tables, depth = [schema], _MOST_SCHEMA_DEPTH
+    if not (all(map(_is_table_schema, tables)) and _is_shallow(schema, depth)):
         raise ValueError('not a Table Schema, which has "fields" with names; draft one with `fedjob data schema`')
     return dict(schema)
 
@@ -92,6 +91,11 @@ def parse_published_schema(text: str) -> dict[str, Any]:
 def list_tables(schema: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
     """Return the Table Schemas in a result of `parse_published_schema` by name; none if it describes a file."""
     return {} if "fields" in schema else {each["name"]: each["schema"] for each in schema["resources"]}
+
+
+def _is_package(schema: object) -> bool:
+    resources = schema.get("resources") if isinstance(schema, dict) and "fields" not in schema else None
+    return isinstance(resources, list) and bool(resources) and all(map(_is_named, resources))
 
 
 def _is_table_schema(schema: object) -> bool:
