@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import combinations
+from itertools import combinations, product
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -315,8 +315,12 @@ def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | No
     Follows links. resolved: the real paths of folders that must not be touched, as their file system may hang.
     """
 
+    def resolve(top: Path, below: Path = Path()) -> Path:
+        known = (resolved or {}).get(top)
+        return known / below if known else Path(os.path.realpath(top / below))
+
     def overlap(*paths: Path) -> bool:
-        one, other = ((resolved or {}).get(path) or Path(os.path.realpath(path)) for path in paths)
+        one, other = map(resolve, paths)
         return one.is_relative_to(other) or other.is_relative_to(one)
 
     data = {f"data {each.name}": (config.claims[each.claim], each.budget) for each in config.policy.data if each.claim}
@@ -337,20 +341,23 @@ def find_overlaps(config: Config, home: Path, resolved: Mapping[Path, Path] | No
     for (name, (path, budget)), (other, (other_path, other_budget)) in combinations(data.items(), 2):
         if budget != other_budget and overlap(path, other_path):
             yield f"{name} ({path}) overlaps {other} ({other_path}), which has another budget; give both the same"
-    yield from _find_exposed_databases(config, overlap)
+    yield from _find_exposed_databases(config, resolve)
 
 
-def _find_exposed_databases(config: Config, overlap: Callable[[Path, Path], bool]) -> Iterator[str]:
+def _find_exposed_databases(config: Config, resolve: Callable[[Path, Path], Path]) -> Iterator[str]:
     """Yield each dataset of files whose folder contains the file of an SQLite database."""
-    database_files = {
-        each.name: config.data_folders[each.name] / each.database.file
-        for each in config.policy.data
-        if each.database is not None and each.database.is_file
-    }
-    for name, file in database_files.items():
-        for other, folder in config.data_folders.items():
-            if other not in database_files and overlap(file, folder):
-                yield f"data {other} ({folder}) has the database of data {name}; keep that in a folder of its own"
+    databases, folders = {}, {}
+    for entry in config.policy.data:
+        if not entry.claim:
+            continue
+        top, below = config.claims[entry.claim], Path(entry.sub_path or "")
+        if entry.database is None:
+            folders[entry.name] = resolve(top, below)
+        else:
+            databases[entry.name] = resolve(top, below / entry.database.file)
+    for (name, file), (other, folder) in product(databases.items(), folders.items()):
+        if file.is_relative_to(folder):
+            yield f"data {other} ({folder}) has the database of data {name}; keep that in a folder of its own"
 
 
 def _check_policy(document: Document, file: SiteFile, policy: PolicySpec) -> None:

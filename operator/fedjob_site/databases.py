@@ -21,13 +21,13 @@ def describe_access(config: Config, entry: DataVolume) -> LocalDatabase:
     assert database is not None
     if database.is_file:
         file = config.data_folders[entry.name] / database.file
-        return LocalDatabase(f"sqlite:///{file}", is_of_site=True)
+        return LocalDatabase(f"sqlite:///{file}")
     if database.password_secret is None:
-        return LocalDatabase(database.url, is_of_site=True)
+        return LocalDatabase(database.url)
     folder = next(each.path for each in config.file.secrets if each.name == database.password_secret)
     file = Path(folder, PASSWORD_KEY)
     try:
-        return LocalDatabase(database.url, trim_password(file.read_text(encoding="utf-8")), is_of_site=True)
+        return LocalDatabase(database.url, trim_password(file.read_text(encoding="utf-8")))
     except (OSError, UnicodeDecodeError) as e:
         raise ConfigError(f"cannot read the password in {file}: {getattr(e, 'strerror', 'it is not UTF-8')}") from None
 

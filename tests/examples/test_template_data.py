@@ -130,7 +130,7 @@ def test_the_rows_of_a_person_stay_at_one_site_and_on_one_side():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("template", ["huggingface", "statistics"])
+@pytest.mark.parametrize("template", [pytest.param("huggingface", marks=pytest.mark.nightly), "statistics"])
 def test_other_templates_divide_their_tables(template):
     def list_texts():
         if template == "statistics":

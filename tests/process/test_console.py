@@ -272,6 +272,8 @@ def test_markup_and_hidden_characters_in_every_field_of_the_hub_stay_visible_tex
         "study": dict.fromkeys(STUDY, MARKUP),
         "submitter": MARKUP.replace("\x1b", ""),
         "token": MARKUP,
+        "data": "omop",
+        "query": f"SELECT 1 -- \u2066unseen\n{MARKUP}",
         "server": {"address": f"{plain.replace('/', '')}:1", "name": "server"},
         "workflow": {"type": "Statistics", "rounds": 1, "options": {"features": [{"name": plain}]}},
         "trainer": {
@@ -287,6 +289,7 @@ def test_markup_and_hidden_characters_in_every_field_of_the_hub_stay_visible_tex
     assert page.text.count(REVEALED) >= 6
     assert "# <U+2066>hidden<U+2069>" in page.text
     assert "train.py has 4 invisible characters" in page.text
+    assert "SELECT 1 -- <U+2066>unseen" in page.text
 
     pages = [page, visitor.submit(page.find_form("Denied"), reason=MARKUP), visitor.get("audit")]
     pages += [visitor.get(path, params={"search": search}) for path in ("inbox", "audit") for search in ("", MARKUP)]

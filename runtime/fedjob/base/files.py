@@ -48,6 +48,11 @@ def _read_mode(path: Path) -> int | None:
         return None
 
 
+def expand_home(path: str | os.PathLike[str]) -> Path:
+    """Expand `~`, which a shell leaves in `--option=~/x`. The `~name` of an unknown user stays as it is."""
+    return Path(os.path.expanduser(path))  # noqa: PTH111 - Path.expanduser raises for an unknown user
+
+
 def list_matches(folder: Path, pattern: str) -> list[Path]:
     """Return the paths below a folder that match a pattern, in no order. Raises OSError.
 

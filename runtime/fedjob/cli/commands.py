@@ -17,6 +17,7 @@ from typer.core import TyperCommand
 from .. import FedJobError, __version__
 from ..api import FederatedJob
 from ..base import interrupts
+from ..base.files import expand_home
 from ..base.terminal import emit, say, say_error
 from ..jobfile import JobFileError, cluster_only, json_schema, parse_override, reason
 from ..jobfile.load import text_of
@@ -299,9 +300,9 @@ def run(
         if is_series:
             from .run_series import run_series
 
-            raise typer.Exit(run_series(series, prepare, _expanded(Path(runs)), output, resume=resume, as_site=as_site))
+            raise typer.Exit(run_series(series, prepare, expand_home(runs), output, resume=resume, as_site=as_site))
         with usable(f"--runs {runs}"):
-            this, mode = prepare(jobs[0], choose_directory(_expanded(Path(runs)), series.name, resume=resume))
+            this, mode = prepare(jobs[0], choose_directory(expand_home(runs), series.name, resume=resume))
     except FedJobError as e:
         _refuse(str(e))
     raise typer.Exit(run_and_show(this, mode, output, resume=resume))
@@ -510,7 +511,7 @@ def report(
     """
     from .report import Cluster, report
 
-    report(runs, output and _expanded(output), Cluster(image, namespace, context, kubeconfig), over or ())
+    report(runs, output and expand_home(output), Cluster(image, namespace, context, kubeconfig), over or ())
 
 
 app.command(epilog=track.EXIT_CODES)(track.track)
@@ -568,14 +569,6 @@ def _data(pairs: list[str], jobs: Sequence[FederatedJob]) -> dict[str, Path | Lo
             _refuse(f"--data {pair}: {name} is already set to {hide_passwords(found[name])}; {known}")
         found[name] = path
     return {name: parse_data(path) for name, path in found.items()}
-
-
-def _expanded(path: Path) -> Path:
-    """Expand `~`, which a shell does not expand in `--runs=~/r`."""
-    try:
-        return path.expanduser()
-    except RuntimeError:  # no such user: take `~name` literally
-        return path
 
 
 def heed_endings() -> None:

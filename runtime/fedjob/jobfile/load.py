@@ -109,15 +109,19 @@ def validate(
     return job
 
 
+def read_query(file: Path) -> str:
+    """Return the query in a file, the same whichever system has checked it out. Raises JobFileError."""
+    text = text_of(os.path.relpath(file)).replace("\r\n", "\n")
+    return text if text.endswith("\n") else f"{text}\n"
+
+
 def _with_query_texts(document: dict[str, Any], source: str) -> dict[str, Any]:
     """Return the document with the text of each query that names a file. Raises JobFileError."""
 
     def complete(site: Any) -> object:
         match site:
             case {"query": str(query)} if names_file(query):
-                # The same query has the same digest, whichever system has checked the file out.
-                text = text_of(os.path.relpath(Path(source).resolve().parent / query)).replace("\r\n", "\n")
-                return {**site, "query": text if text.endswith("\n") else f"{text}\n"}
+                return {**site, "query": read_query(Path(source).resolve().parent / query)}
             case _:
                 return site
 

@@ -72,6 +72,7 @@ class InContainers(Mode):
 
     def __init__(self, containers: Containers) -> None:
         self._containers = containers
+        self.has_foreign_code = containers.is_assignment
 
     @override
     def resume(self, run: Run, *, was_in_place: bool) -> None:
@@ -118,7 +119,7 @@ class InContainers(Mode):
             defaults = _list_defaults(run, data_sites)
             inputs = SiteInputs(site.name, data, defaults, shares[site.name], locate_outputs(run, site.name))
             processes.append(self._define_site(run, inputs))
-        warn_of_shared_data(readers)
+        warn_of_shared_data(run, readers)
         return processes
 
     def _define_site(self, run: Run, site: SiteInputs) -> Process:

@@ -31,6 +31,7 @@ class Mode(ABC):
 
     in_place = False  # whether scripts run in the job file's directory, and not each in a copy
     has_generated_sites = False  # whether --sites has replaced the sites of the job file
+    has_foreign_code = False  # whether the job is another person's, whose query needs an account that cannot write
 
     def describe(self, spec: JobSpec) -> str:  # noqa: ARG002
         """Return what the user should know before the run starts, or ""."""

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ..api import Site
 from ..api.snapshot_orders import SNAPSHOT_FILE
-from ..base.files import exists
+from ..base.files import exists, expand_home
 from ..base.text.formatting import names_text
 from ..base.text.sanitize import hide_passwords
 from ..errors import ConfigError
@@ -45,10 +45,7 @@ def parse_data(given: str | os.PathLike[str]) -> Path | LocalDatabase:
     """Return the file, directory or database that a user names as a dataset."""
     if isinstance(given, str) and _URL.match(given):
         return LocalDatabase(given)
-    try:
-        return Path(given).expanduser()  # a shell does not expand `~` in `--data my-data=~/d`
-    except RuntimeError:  # no such user: take `~name` literally
-        return Path(given)
+    return expand_home(given)
 
 
 def locate_data(run: Run, site: Site) -> Path | None:
@@ -88,10 +85,11 @@ def group_by_data(run: Run) -> dict[Path, list[str]]:
     return readers
 
 
-def warn_of_shared_data(readers: Mapping[Path, list[str]]) -> None:
+def warn_of_shared_data(run: Run, readers: Mapping[Path, list[str]]) -> None:
     """Log each path that several sites read."""
+    queries = {site.name: site.query for site in run.job.spec.sites}
     for path, sites in readers.items():
-        if len(sites) > 1 and path.parts[-3:-2] == (SNAPSHOTS,):
+        if len(sites) > 1 and queries[sites[0]]:
             log.warning("data: %s have the same database and query, so they get the same rows", names_text(sites))
         elif len(sites) > 1:
             log.warning(

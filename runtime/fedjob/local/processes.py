@@ -218,7 +218,7 @@ def _prepare_attempt(run: Run, mode: Mode, *, awaits_scripts: bool) -> None:
         from . import earlier_runs  # loads numpy
 
         earlier_runs.provide_inputs(run)
-    snapshots.provide_snapshots(run)
+    snapshots.provide_snapshots(run, checks_account=mode.has_foreign_code)
     mode.prepare_code(run)
     config = _configure_server(run, _provide_initial_model(run, mode), awaits_scripts=awaits_scripts)
     run.processes = {process.name: process for process in mode.define_processes(run, config)}

@@ -44,14 +44,10 @@ _AT_WORK = frozenset({"Waiting", "Downloading", "Training", "Uploading"})
 
 @dataclass(frozen=True)
 class LocalDatabase:
-    """A database on which a run's queries work. password: replaces that in the URL.
-
-    is_of_site: the queries are another person's, so the account must pass a site's checks.
-    """
+    """A database on which a run's queries work. password: replaces that in the URL."""
 
     url: str = field(repr=False)
     password: str | None = field(default=None, repr=False)
-    is_of_site: bool = False
 
 
 @dataclass

@@ -116,7 +116,7 @@ class Scripts(Mode):
             shares = _describe_data(run, site, readers) | gpu_variables[site.name]
             processes.append(self._define_site(run, site.name, shares))
         _warn_of_synthetic_data(spec)
-        warn_of_shared_data(readers)
+        warn_of_shared_data(run, readers)
         return processes
 
     def _divide_gpus(self, spec: JobSpec, visible: gpus.Visible) -> gpus.Shares:

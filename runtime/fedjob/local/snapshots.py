@@ -25,18 +25,21 @@ from .run import LocalDatabase, Run
 log = logging.getLogger("fedjob.local")
 
 
-def provide_snapshots(run: Run) -> None:
-    """Run each query whose result the run does not have yet. Raises ConfigError and OSError."""
+def provide_snapshots(run: Run, *, checks_account: bool) -> None:
+    """Run each query whose result the run does not have yet. Raises ConfigError and OSError.
+
+    checks_account: whether to refuse an account that may write, as a site does.
+    """
     sites_by_file = {locate_data(run, site): site for site in run.job.spec.sites if site.query is not None}
     for file, site in sites_by_file.items():
         assert file is not None
         try:
-            _provide(run, site, file.parent)
+            _provide(run, site, file.parent, checks_account=checks_account)
         except ConfigError as e:
             raise ConfigError(f"data {site.data}: {hide_passwords(str(e))}") from None
 
 
-def _provide(run: Run, site: Site, folder: Path) -> None:
+def _provide(run: Run, site: Site, folder: Path, *, checks_account: bool) -> None:
     assert site.query is not None
     database = run.data[str(site.data)]
     assert isinstance(database, LocalDatabase)
@@ -54,7 +57,7 @@ def _provide(run: Run, site: Site, folder: Path) -> None:
         from ..databases.snapshot import provide_snapshot
 
         receipt = provide_snapshot(
-            orders, folder, expected_digest, password=database.password, checks_account=database.is_of_site
+            orders, folder, expected_digest, password=database.password, checks_account=checks_account
         )
     atomic_write(record, receipt.digest.encode())
     log.warning("data    %s: snapshot of %s", site.data, plural(receipt.rows, "row"))

@@ -13,8 +13,9 @@ import pytest
 import yaml
 
 from fedjob_operator import names
-from harness.databases import EXAMPLE
+from harness.databases import EXAMPLE, WRITER, Database
 from harness.kubernetes.cluster.job_fixture import TEAM, Submitted
+from harness.kubernetes.cluster.volumes import held_by
 from harness.kubernetes.kube import until
 from harness.machine import daemons, database_sites
 from harness.machine.consortium import IMAGE, IN_CLUSTER
@@ -127,6 +128,52 @@ def describe_training(sites, name, query, **spec):
     document = describe_job(name, IMAGE, SCRIPT, {}, **spec)
     document["spec"]["sites"] = sites.describe_sites(query)
     return document
+
+
+def test_an_author_rehearses_on_a_mock_of_the_published_tables(machine, sites, tmp_path):
+    data = f"omop-{MACHINE}"
+    schema = machine.host.run("fedjob", "data", "schema", sites.databases[MACHINE].url()).stdout
+    sites.configure(pods=OWN_VOLUMES, catalog=[{"name": data, "description": "OMOP", "schema": schema}])
+    until("the catalog", lambda: "OMOP" in machine.run_at_hub("data", "catalog", "-n", TEAM), 120)
+    machine.run_at_hub("data", "mock", f"--from={MACHINE}/{data}", f"--into=sqlite:///{tmp_path}/mock.db", "-n", TEAM)
+    mock = f"--data={data}=sqlite:///{machine.host.share(tmp_path / 'mock.db')}"
+
+    for column, code, words in ("birth_year", 2, "no such column: birth_year"), ("year_of_birth", 0, "snapshot of"):
+        document = describe_training(sites, "mocked", f"SELECT {column} FROM person")
+        del document["spec"]["sites"][0]
+        file = machine.host.write("mocked/job.yaml", yaml.safe_dump(document))
+        assert words in machine.host.run("fedjob", "run", file, "--as-site", mock, code=code, seconds=300).stderr
+
+
+def test_an_administrator_rehearses_a_query_only_with_an_account_that_cannot_write(consortium, machine, sites):
+    sites.configure("Manual", OWN_VOLUMES)
+    document = describe_training(sites, "rehearsed", QUERY)
+    del document["spec"]["sites"][0]
+    with consortium.submit(document) as job:
+        job.wait("to wait for approval", lambda: "NeedsApproval" in str(job.raw.get("status")))
+        assert "snapshot of" in machine.run("rehearse", job.name)
+        assert not list(machine.home.rglob("*.parquet"))
+
+        file = machine.host.write("assigned.yaml", yaml.safe_dump(*job.site_jobs()))
+        data = f"--data=omop-{MACHINE}={sites.databases[MACHINE].url(WRITER)}"
+        assert "FILE" in machine.host.run("fedjob", "run", file, "--as-site", data, code=2).stderr
+
+
+def test_sqlite_gives_the_same_rows_at_both_sites(consortium, machine, sites):
+    folder = machine.host.folder / "sqlite"
+    folder.mkdir()
+    Database("sqlite", folder).invent_patients(0)
+    database = {"database": {"url": "sqlite:///omop.db"}}
+    entries = {IN_CLUSTER: {"claim": "sqlite", **database}, MACHINE: {"path": str(folder), **database}}
+    with held_by(machine.hub, TEAM, "sqlite", folder):
+        sites.configure(pods=OWN_VOLUMES, entries=entries)
+        with consortium.submit(describe_training(sites, "filed", QUERY)) as job:
+            job.complete()
+            starts = [
+                entry for site in entries for entry in sites.read_audit(site, job.name) if entry["event"] == "start"
+            ]
+        sites.await_deletion()
+    assert [entry["snapshot"] for entry in starts] == [starts[0]["snapshot"]] * 2
 
 
 def test_a_database_that_is_down_is_a_wait_also_with_masks(consortium, sites):

@@ -146,7 +146,9 @@ def requiring_approval(consortium, machine, **fields):
 
 # It needs the machines' registries, which the later tests end with a reboot.
 @pytest.mark.security
-@pytest.mark.parametrize("kind", ["cluster", "podman", pytest.param("slurm", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    "kind", ["podman", *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("cluster", "slurm"))]
+)
 def test_the_hub_gets_nothing_of_a_study_that_is_withdrawn_while_its_script_loads(consortium, podman, slurm, kind):
     machine = {"cluster": None, "podman": podman, "slurm": slurm}[kind]
     decide = machine.run if machine else lambda *words: podman.run_at_hub(*words, "-n", TEAM)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -13,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from typer.testing import CliRunner
 
 from fedjob.trust.approvals import register
 from fedjob.trust.approvals.history import describe_decision
@@ -21,6 +20,7 @@ from fedjob.trust.audit import AUDIT_FOLDER, ENTRIES_KEY, SEGMENT_LABEL, chain
 from fedjob_operator import names
 from fedjob_operator.controllers.audit import history
 from fedjob_site import site_policy
+from fedjob_site.cli.commands import app
 from fedjob_site.home import NAMESPACE, Home
 from fedjob_site.store.database import Database
 from harness.approvals import MANUAL
@@ -71,9 +71,8 @@ class StoredSite:
 
     def run(self, *words: str, person: str = "colleague") -> str:
         """Return all output of a command of `fedjob-site`, on one line."""
-        command = [sys.executable, "-m", "fedjob_site.cli.main", *words, "--home", self.home.path]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "SUDO_USER": person})  # fmt: skip
-        assert "Traceback" not in done.stderr, done.stderr
+        arguments = [*words, "--home", str(self.home.path)]
+        done = CliRunner().invoke(app, arguments, env={"SUDO_USER": person}, catch_exceptions=False)
         return " ".join(f"{done.stdout} {done.stderr}".split())
 
     def add_client_entries(self, job: str, *releases: dict[str, Any]) -> None:

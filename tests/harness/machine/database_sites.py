@@ -38,8 +38,14 @@ class DatabaseSites:
         """Return the sites of a job with this query."""
         return [{"name": site, "data": f"omop-{site}", "query": query} for site in self.databases]
 
-    def configure(self, approval: str = "Automatic", pods: Any = None, **database: Any) -> None:
-        """Give both sites their policies. pods: of the cluster's. database: further fields of both datasets."""
+    def configure(
+        self, approval: str = "Automatic", pods: Any = None, catalog: Any = (), entries: Any = None, **database: Any
+    ) -> None:
+        """Give both sites their policies.
+
+        pods: of the cluster's. catalog: of the machine's. entries: by site, instead of the server's dataset.
+        database: further fields of both datasets.
+        """
         rule = {
             "name": "cohorts",
             "images": [{"repository": f"{registry}/*"} for registry in ("localhost", daemons.REGISTRY)],
@@ -51,11 +57,11 @@ class DatabaseSites:
         data = {}
         for site, each in self.databases.items():
             connection = {"url": each.url(has_password=False), "passwordSecret": _SECRET, **database}
-            data[site] = [{"name": f"omop-{site}", "database": connection}]
+            data[site] = [{"name": f"omop-{site}", **(entries[site] if entries else {"database": connection})}]
         self.machine.hub.admin.patch(*_POLICY, {"spec": {"rules": [rule], "data": data[IN_CLUSTER], **(pods or {})}})
 
         secret = {"name": _SECRET, "path": str(self.machine.host.write("omop/password", f"{PASSWORD}\n").parent)}
-        policy = {"rules": [rule], "budgets": []}
+        policy = {"rules": [rule], "budgets": [], "catalog": list(catalog)}
         self.machine.run(
             "apply", self.machine.write_settings(data=data[self.machine.name], secrets=[secret], policy=policy)
         )

@@ -10,6 +10,7 @@ import pandas as pd
 import pytest
 
 from fedjob.cli.data.databases import create_mock_database, draft_package, read_tables
+from fedjob.cluster.control import manifest
 from fedjob.jobfile import JobFileError, load
 from harness import databases
 from harness.databases import EXAMPLE, PASSWORD
@@ -44,6 +45,14 @@ def test_a_querys_file_has_one_text_however_it_is_saved(tmp_path, saved):
 def test_an_unreadable_query_names_the_cause(tmp_path, content, words):
     with pytest.raises(JobFileError, match=words):
         load_query(tmp_path, content)
+
+
+def test_only_the_querys_own_file_counts_as_sent(tmp_path):
+    load_query(tmp_path, QUERY.encode())
+    (tmp_path / "train.py").write_text("import fedjob")
+    (tmp_path / "features.sql").write_text("SELECT 1")
+    [line] = manifest.omissions(manifest.with_code(load(tmp_path / "job.yaml"), tmp_path / "job.yaml", (), ()))
+    assert "not sent: features.sql;" in line
 
 
 def run(*words, code=0):

@@ -1,6 +1,7 @@
 """Queries on real databases: their values, what they cannot do, and the snapshot that keeps their rows."""
 
 import os
+import re
 import subprocess
 import sys
 from datetime import UTC, date, datetime
@@ -79,6 +80,8 @@ def test_text_stays_text_unless_the_script_asks_for_numbers(database, tmp_path):
     table = fedjob.read_table(tmp_path / SNAPSHOT_FILE).fillna("missing")
     assert table.to_dict("list") == {"code": ["250.00", "007"], "country": ["NA", "missing"]}
     assert fedjob.read_table(tmp_path / SNAPSHOT_FILE, ["code"])["code"].tolist() == [250, 7]
+    schema = {"fields": [{"name": "country", "type": "string"}]}
+    assert fedjob.read_table(tmp_path / SNAPSHOT_FILE, schema=schema)["country"].dropna().tolist() == ["NA"]
 
 
 @pytest.mark.parametrize("database", SERVERS, indirect=True)
@@ -87,6 +90,29 @@ def test_timestamps_have_one_format(database, tmp_path, later):
     take(database, tmp_path, f"SELECT TIMESTAMP '1960-01-01 00:00:00' AS seen UNION ALL SELECT TIMESTAMP '{later}'")
     parsed = pd.to_datetime(fedjob.read_table(tmp_path / SNAPSHOT_FILE)["seen"])
     assert parsed.tolist() == [pd.Timestamp("1960-01-01"), pd.Timestamp(later)]
+
+
+@pytest.mark.nightly
+def test_the_views_of_the_guide_hide_patients_who_have_opted_out(tmp_path, monkeypatch):
+    guide = (databases.EXAMPLE.parents[1] / "docs/guides/databases.md").read_text()
+    [setup] = re.findall(r"```sql\n(.*?)```", guide, re.DOTALL)
+    with databases.running("postgresql") as server:
+        server.invent_patients(0)
+        server.execute("CREATE TABLE opt_out AS SELECT person_id FROM person WHERE person_id % 2 = 0", setup)
+        (tmp_path / "pgpass").touch(0o600)
+        (tmp_path / "pgpass").write_text("*:*:omop:fedjob:change-me\n")
+        monkeypatch.setenv("PGPASSFILE", str(tmp_path / "pgpass"))
+
+        def count(query):
+            (tmp_path / SNAPSHOT_FILE).unlink(missing_ok=True)
+            orders = Orders(url=server.url("fedjob", has_password=False), query=query, limits=QueryLimits())
+            return provide_snapshot(orders, tmp_path).rows
+
+        # A hidden row would cause a division by zero.
+        assert count("SELECT * FROM person WHERE 1 / (person_id % 2) = 1") == 500
+        assert count("SELECT * FROM death WHERE 1 / (person_id % 2) = 1") > 0
+        with pytest.raises(SnapshotError, match="permission denied"):
+            count("SELECT * FROM public.person")
 
 
 OWN_TYPES = {

@@ -117,7 +117,7 @@ def test_the_help_of_the_command_shows_flags_without_a_value():
     assert "<bool>" not in shown
 
 
-def test_a_folder_of_files_may_not_contain_a_database():
+def test_a_folder_of_files_may_not_contain_a_database(tmp_path):
     database = {"name": "omop", "path": "/srv/exports/omop", "database": {"url": "sqlite:///omop.db"}}
     document = {
         "engine": "Podman",
@@ -126,3 +126,10 @@ def test_a_folder_of_files_may_not_contain_a_database():
     }
     [overlap] = config.find_overlaps(parse(yaml.safe_dump(document)), HOME)
     assert "has the database of data omop" in overlap
+
+    # A folder whose file system may hang is not touched, so the link in it stays unseen.
+    (tmp_path / "omop.db").symlink_to("/srv/exports/omop.db")
+    database["path"] = str(tmp_path)
+    linked = parse(yaml.safe_dump(document))
+    assert list(config.find_overlaps(linked, HOME)) == [overlap]
+    assert not list(config.find_overlaps(linked, HOME, {tmp_path: tmp_path}))

@@ -12,6 +12,7 @@ from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
+from ...base.files import expand_home
 from ...errors import ConfigError
 from ...jobfile.job_folder import files_text
 from ..image.text_files import decoded
@@ -35,8 +36,8 @@ def create(name: str, template: str) -> str:
     if not name.strip() or not name.isprintable():
         raise ConfigError(f"NAME is {name!r}, expected the name of a folder, such as my-project")
     try:
-        target = Path(os.path.realpath(_expanded(name)))
-        job = job_name(Path(os.path.normpath(_expanded(name).absolute())).name)
+        target = Path(os.path.realpath(expand_home(name)))
+        job = job_name(Path(os.path.normpath(expand_home(name).absolute())).name)
         if not job:
             raise ConfigError(f"{name}: the job is named after its folder; use a name with letters from a to z")
         _check_target(name, target)
@@ -70,19 +71,15 @@ def _check_target(name: str, target: Path) -> None:
 def _folders(template: str) -> list[Path]:
     if template in TEMPLATES:
         return [FOLDER / each for each in (template, "common", TEMPLATES[template].family) if each]
-    if template and _expanded(template).is_dir():
-        return [_expanded(template).resolve()]
+    if template and expand_home(template).is_dir():
+        return [expand_home(template).resolve()]
     similar = difflib.get_close_matches(template.lower(), TEMPLATES, n=1)
     hint = f"; did you mean {similar[0]}?" if similar else ""
     raise ConfigError(f"--template is {template!r}, expected a folder or one of {', '.join(TEMPLATES)}{hint}")
 
 
-def _expanded(path: str) -> Path:
-    return Path(os.path.expanduser(path))  # noqa: PTH111 - keeps the `~name` of an unknown user
-
-
 def _next_steps(name: str, target: Path, job_file: Path) -> list[str]:
-    folder = str(_expanded(name))
+    folder = str(expand_home(name))
     steps = [] if target.samefile(".") else [f"cd {shlex.quote(f'./{folder}' if folder[0] == '-' else folder)}"]
     if missing := _missing(target / "requirements.txt"):
         steps.append(f"{_installer()} -r requirements.txt  # for {', '.join(missing)}")

@@ -17,10 +17,10 @@ from ...api import FederatedJob
 from ...api.v1alpha1.database import names_file
 from ...api.v1alpha1.job import MAX_FILES_BYTES
 from ...errors import ConfigError
-from ...jobfile import default_image, defaults, delta, synthetic_data, validate
+from ...jobfile import JobFileError, default_image, defaults, delta, synthetic_data, validate
 from ...jobfile.code_check import Finding, check_files
 from ...jobfile.job_folder import REQUIREMENT_FILES, files_text, is_job_file, is_worth_naming, walk
-from ...jobfile.load import dumped
+from ...jobfile.load import dumped, read_query, text_of
 from ..errors import JobRejected
 
 _MAX_FILES = 64
@@ -174,13 +174,21 @@ def _is_omitted(source: Source, folder: Path, name: str) -> bool:
         return False
     if not is_worth_naming(name) or name in REQUIREMENT_FILES:  # the latter have a message of their own
         return False
-    if names_file(name) and any(site.query for site in source.job.spec.sites):  # the job has its text
+    if names_file(name) and _is_query(source, folder, name):  # the job has its text
         return False
     uploaded = filter(None, (source.model_path, source.base_path))
     if any((folder / name).is_relative_to(os.path.normpath(path)) for path in uploaded):
         return False
     is_another_job = "/" not in name and is_job_file(folder / name)
     return not is_another_job
+
+
+def _is_query(source: Source, folder: Path, name: str) -> bool:
+    """Return whether a file is the query of this job, or of another step in the job file."""
+    try:
+        return name in text_of(source.path) or read_query(folder / name) in [s.query for s in source.job.spec.sites]
+    except JobFileError:
+        return False
 
 
 def _lists_packages(path: Path) -> bool:

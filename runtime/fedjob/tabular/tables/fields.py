@@ -45,6 +45,8 @@ def convert_fields(table: Table, schema: Schema, positions: Mapping[str, int]) -
         if field.name in found:
             continue
         usual = text_markers if field.type in TEXT_TYPES else markers.IN_NUMBERS
+        if _is_free_text(field) and table.get_column(positions[field.name]).is_text:
+            usual = frozenset()
         text = table.read_strings(positions[field.name], _collect_markers(table, schema, field, usual))
         if field.type == "boolean":
             found[field.name] = _convert_booleans(text, field)
@@ -58,10 +60,15 @@ def convert_fields(table: Table, schema: Schema, positions: Mapping[str, int]) -
 def _collect_markers(table: Table, schema: Schema, field: Field, usual: Set[str]) -> Markers:
     """Return the schema's markers, and the usual ones wherever those cannot be values."""
     agreed = schema.missing_values if field.missing_values is None else field.missing_values
-    if agreed is not None and field.type in TEXT_TYPES and field.levels is None:  # free text can be any word
+    if agreed is not None and _is_free_text(field):
         usual = frozenset()
     values = [*(field.levels or ()), *(field.true_values or ()), *(field.false_values or ())]
     return table.collect_markers(field.name, [*(word for word in usual if word not in values), *(agreed or ())])
+
+
+def _is_free_text(field: Field) -> bool:
+    """Return whether any word can be a value of the field."""
+    return field.type in TEXT_TYPES and field.levels is None
 
 
 def _convert_numbers(

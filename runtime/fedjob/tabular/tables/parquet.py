@@ -110,9 +110,7 @@ def _write_cells(values: pa.ChunkedArray) -> pa.ChunkedArray:
 def _parse_numbers(text: pa.ChunkedArray) -> Floats:
     """Return numbers that have a decimal point and no grouping. Raises ArrowException."""
     present = pc.if_else(pc.equal(text, ""), None, text)
-    stored = np.array(present.cast(pa.float64()).to_numpy(), dtype=np.float64)
-    stored[abs(stored) >= LARGEST_WHOLE] = np.nan  # their text then decides
-    return stored
+    return _to_floats(present, LARGEST_WHOLE)
 
 
 def _read_stored_numbers(values: pa.ChunkedArray, text: pa.ChunkedArray) -> Floats | None:
@@ -121,7 +119,10 @@ def _read_stored_numbers(values: pa.ChunkedArray, text: pa.ChunkedArray) -> Floa
         return None
     # Through text, a decimal is rounded correctly, and the float32 0.3 does not exceed a maximum of 0.3.
     exact = values if pa.types.is_float64(kind) else text
-    stored = np.array(exact.cast(pa.float64()).to_numpy(), dtype=np.float64)
-    too_large = np.inf if pa.types.is_floating(kind) else LARGEST_WHOLE
-    stored[abs(stored) >= too_large] = np.nan  # their text then gives the error
+    return _to_floats(exact, np.inf if pa.types.is_floating(kind) else LARGEST_WHOLE)
+
+
+def _to_floats(values: pa.ChunkedArray, too_large: float) -> Floats:
+    stored = np.array(values.cast(pa.float64()).to_numpy(), dtype=np.float64)
+    stored[abs(stored) >= too_large] = np.nan  # their text then decides
     return stored
