@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from itertools import batched
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,6 +34,9 @@ FROM pg_roles WHERE pg_has_role(oid, 'MEMBER')"""
 
 def configure(url: URL, timeout_seconds: int) -> tuple[URL, dict[str, Any]]:  # noqa: ARG001
     """See `Dialect.configure`."""
+    # The OpenSSL in the driver's wheel does not know where the system keeps its certificates.
+    if url.query.get("sslrootcert") == "system" and (roots := ssl.get_default_verify_paths().cafile):
+        url = url.set(query={"sslmode": "verify-full", **url.query, "sslrootcert": roots})
     keepalives = {"keepalives_idle": 30, "keepalives_interval": 10, "keepalives_count": 6}
     return url, {
         "connect_timeout": CONNECT_SECONDS,

@@ -14,7 +14,7 @@ import pytest
 import fedjob
 from fedjob.api.snapshot_orders import PASSWORD_VARIABLE, SNAPSHOT_FILE, Fault, Orders, read_receipt
 from fedjob.api.v1alpha1.database import QueryLimits
-from fedjob.databases import sqlserver
+from fedjob.databases import postgresql, sqlserver
 from fedjob.databases.connection import parse_url
 from fedjob.databases.dialect import SnapshotError
 from fedjob.databases.snapshot import provide_snapshot
@@ -113,6 +113,12 @@ def test_the_views_of_the_guide_hide_patients_who_have_opted_out(tmp_path, monke
         assert count("SELECT * FROM death WHERE 1 / (person_id % 2) = 1") > 0
         with pytest.raises(SnapshotError, match="permission denied"):
             count("SELECT * FROM public.person")
+
+
+def test_postgresql_gets_the_systems_certificates_and_still_verifies_the_host(monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", __file__)
+    url, _ = postgresql.configure(parse_url("postgresql://me@db/omop?sslrootcert=system"), 1)
+    assert url.query == {"sslmode": "verify-full", "sslrootcert": __file__}
 
 
 OWN_TYPES = {

@@ -104,6 +104,8 @@ class Stage:
     def outcome(self, job: Any) -> Any:
         """Return all that the operator has made for a job: its status, and each child's labels, owner and spec."""
         found: dict[str, Any] = {"status": {**job.status, "waitingSeconds": "TIME"}}  # for the sites' decisions
+        for site in found["status"]["sites"]:
+            site.pop("longestStageSeconds", None)  # a duration, which is absent if it is under a second
         for kind in CHILDREN:
             for raw in self.admin.list(kind, job.namespace, f"{names.UID_LABEL}={job.raw['metadata']['uid']}"):
                 metadata, spec = raw["metadata"], dict(raw.get("spec") or {})
