@@ -24,10 +24,14 @@ $(VENV)/.browser: $(VENV)/.installed
 	$(PIPENV) hack/install $(VENV) browser
 	touch $@
 
-demo: $(VENV)/.installed  ## train a model on MNIST with three hospitals as local processes
-	$(VENV)/bin/fedjob run examples/mnist/job.yaml
+$(VENV)/.demo: pyproject.toml hack/constraints.txt
+	$(PIPENV) hack/install $(VENV) examples/tabular/requirements.txt
+	touch $@
 
-cluster-demo:  ## train the same model on Kubernetes: on a new cluster, or with CONTEXT=NAME [REGISTRY=HOST/PATH] on yours
+demo: $(VENV)/.demo  ## train a tumour classifier with three hospitals as local processes
+	$(VENV)/bin/fedjob run examples/tabular/job.yaml
+
+cluster-demo:  ## train a model on MNIST with Kubernetes: on a new cluster, or with CONTEXT=NAME [REGISTRY=HOST/PATH] on yours
 	$(PIPENV) hack/cluster-demo up
 
 cluster-demo-down:  ## remove the cluster of the demo, or with CONTEXT=NAME the demo from your cluster

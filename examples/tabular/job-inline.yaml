@@ -4,6 +4,7 @@ kind: FederatedJob
 metadata: {name: tumours-inline}
 spec:
   workflow: {type: FedAvg, rounds: 12}
+  privacy: {secureAggregation: Masks}
   sites:
     - name: cancer-centre
     - name: general-hospital

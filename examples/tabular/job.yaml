@@ -3,6 +3,7 @@ kind: FederatedJob
 metadata: {name: tumours}
 spec:
   workflow: {type: FedAvg, rounds: 12}
+  privacy: {secureAggregation: Masks}
   trainer:
     command: [python, train.py]
   sites:

@@ -59,8 +59,18 @@ def test_the_loop_and_the_job_of_the_page_make_a_model(tmp_path: Path) -> None:
     assert [r["metrics"]["accuracy"] for r in rounds if r.get("kind", "Train") == "Train"] == [0.0, pytest.approx(0.1)]
 
 
+@pytest.mark.integration
+def test_the_demo_prints_the_lines_of_the_page(tmp_path: Path) -> None:
+    [job] = re.findall(r"^demo:.*\n.* run (.*)", (ROOT / "Makefile").read_text(), re.M)
+    command = [sys.executable, "-m", "fedjob.cli.main", "run", ROOT / job]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
+    printed = done.stdout + done.stderr
+    assert [line for line in block("text", "final evaluation").splitlines() if line not in printed] == []
+    assert "warning" not in printed
+
+
 def test_the_readme_starts_with_its_commands() -> None:
-    first_screen = "\n".join(README.splitlines()[:30])
+    first_screen = "\n".join(README.splitlines()[:35])
     positions = [first_screen.index(command) for command in ("make demo", "make test", "helm install", "kubectl apply")]
     assert positions == sorted(positions)
 
@@ -73,5 +83,5 @@ def test_the_demo_sites_allow_the_hubs_default_image() -> None:
 
 def test_the_readme_has_the_tested_commands_of_the_quickstart() -> None:
     quickstart = (ROOT / "docs/getting-started/first-job.md").read_text("utf-8")
-    commands = re.sub(r"pip install .*\n", "", block("sh", "pip install "))
+    commands = re.sub(r"(pip install|python3 -m venv) .*\n", "", block("sh", "python3 -m venv "))
     assert commands == re.findall(r"^```sh\n(.*?)^```$", quickstart, re.M | re.S)[0]

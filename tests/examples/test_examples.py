@@ -183,6 +183,7 @@ def test_the_inline_job_contains_the_files_of_its_folder():
     files = inline["spec"]["trainer"]["files"]
     assert files == {name: (folder / name).read_text() for name in ("data.py", "model.py", "train.py")}
     assert inline["spec"]["workflow"] == job["spec"]["workflow"]
+    assert inline["spec"]["privacy"] == job["spec"]["privacy"]
     assert inline["spec"]["sites"] == job["spec"]["sites"]
 
 
@@ -223,8 +224,7 @@ def test_the_migrated_script_differs_only_in_its_import():
 
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
-def test_the_model_of_the_demo_beats_every_site_alone(tmp_path):
-    """The result of `make demo`."""
+def test_the_model_of_mnist_beats_every_site_alone(tmp_path):
     job = yaml.safe_load((EXAMPLES / "mnist" / "job.yaml").read_text())
     command = [sys.executable, "-m", "fedjob.cli.main", "run", str(EXAMPLES / "mnist" / "job.yaml")]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
