@@ -47,6 +47,6 @@ def test_the_changelog_of_each_release_fits_two_screens_and_its_steps_one() -> N
     _, *releases = re.split(r"^## ", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
     assert releases
     for release in releases:
-        changes, _, steps = release.partition("### Upgrade steps")
-        assert len(changes.split()) <= 1200, release.partition("\n")[0]
+        steps = release.partition("### Upgrade steps")[2].partition("\n### ")[0]
+        assert len(release.replace(steps, "").split()) <= 1200, release.partition("\n")[0]
         assert len(steps.split()) <= 600, release.partition("\n")[0]
