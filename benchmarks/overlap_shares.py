@@ -1,6 +1,6 @@
 """Overlap's estimate against fixed shares of a site's own change, at equal rounds: `python benchmarks/overlap_shares.py`.
 
-It prints the rows of the table in the guide. Every job runs in memory, so no figure depends on the machine's speed.
+The guide to overlap has its figures for MNIST. Every job runs in memory, so no figure depends on the machine's speed.
 """
 
 from __future__ import annotations

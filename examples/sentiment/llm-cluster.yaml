@@ -4,12 +4,12 @@ kind: FederatedJob
 metadata: {name: llm-cluster}
 spec:
   workflow: {type: FedAvg, rounds: 4}
+  model:
+    base: {name: HuggingFaceTB/SmolLM2-135M-Instruct}
   trainer:
     command: [python, llm.py, lora]
-    env:
-      - {name: HF_HUB_OFFLINE, value: "1"}
     resources: {requests: {memory: 2Gi}, limits: {memory: 4Gi}} # for a GPU, add nvidia.com/gpu: 1 to the limits
   sites:
-    - {name: hospital-a, data: smollm2}
-    - {name: hospital-b, data: smollm2}
-    - {name: hospital-c, data: smollm2}
+    - name: hospital-a
+    - name: hospital-b
+    - name: hospital-c

@@ -3,6 +3,8 @@ kind: FederatedJob
 metadata: {name: llm-p-tuning}
 spec:
   workflow: {type: FedAvg, rounds: 4}
+  model:
+    base: {name: HuggingFaceTB/SmolLM2-135M-Instruct}
   trainer:
     command: [python, llm.py, p-tuning]
     # resources: {limits: {nvidia.com/gpu: 1}} # requests a GPU on a cluster

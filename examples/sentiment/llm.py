@@ -16,8 +16,7 @@ from trl import SFTConfig, SFTTrainer
 
 import fedjob
 
-# Pods cannot reach Hugging Face: there, the base model is on the volume that the job names in sites[].data.
-name = os.environ.get("FEDJOB_DATA", "HuggingFaceTB/SmolLM2-135M-Instruct")
+name = os.environ["FEDJOB_BASE_MODEL"]  # the directory with the job's model.base
 steps = int(os.environ.get("STEPS", "4"))  # in each round
 messages = int(os.environ.get("MESSAGES", "48"))  # at each site, and for the scores
 

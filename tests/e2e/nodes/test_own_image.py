@@ -22,7 +22,6 @@ from safetensors.numpy import load_file
 
 from fedjob_operator import names
 from harness.kubernetes.cluster.job_fixture import HOSPITALS, JOB_SECONDS, TEAM, Submitted
-from harness.kubernetes.cluster.volumes import held_by
 from harness.registry import HTPASSWD, registry
 
 pytestmark = pytest.mark.nightly
@@ -128,7 +127,7 @@ def project(tmp_path):
     return folder
 
 
-def run_as_printed(cluster, folder, built, **policy):
+def run_as_printed(cluster, folder, built):
     """Give the sites only the printed rule, run the printed command, and wait for the job."""
     assert built.returncode == 0, built.stderr[-3000:]
     _, _, rules, *_, command = built.stdout.split("\n\n")
@@ -139,7 +138,7 @@ def run_as_printed(cluster, folder, built, **policy):
         patch = json.dumps([{"op": "replace", "path": "/spec", "value": spec}])
         cluster.plane.kubectl("patch", "sitepolicy", "default", "-n", TEAM, "--type=json", "-p", patch)
 
-    set_policy({"rules": [{**rule, "approval": "Automatic"}], **policy})
+    set_policy({"rules": [{**rule, "approval": "Automatic"}]})
     try:
         submitted = fedjob(folder, *shlex.split(command)[1:])
         assert submitted.returncode == 0, submitted.stderr
@@ -189,22 +188,16 @@ def test_a_conflict_with_fedjob_fails_the_build_and_a_refused_push_names_the_log
 @pytest.mark.full
 @pytest.mark.timeout(3600)
 @pytest.mark.usefixtures("hub", "base")
-def test_the_language_model_is_tuned_in_pods_from_a_sites_volume(cluster, host, tmp_path):
-    hugging_face = pytest.importorskip("huggingface_hub")
-    model = cluster.layout.folder / "smollm2"
-    wanted = ["*.json", "model.safetensors"]
-    hugging_face.snapshot_download("HuggingFaceTB/SmolLM2-135M-Instruct", local_dir=model, allow_patterns=wanted)
-    sites = json.dumps([{"name": name, "data": "smollm2"} for name in HOSPITALS[:2]])
+def test_the_language_model_is_tuned_in_pods(cluster, host, tmp_path):
+    pytest.importorskip("huggingface_hub")
+    sites = json.dumps([{"name": name} for name in HOSPITALS[:2]])
     short = ["workflow.rounds=1", "trainer.env.STEPS=2", "trainer.env.MESSAGES=8", f"sites={sites}"]
     options = ["--plain-http", "--kubeconfig", cluster.kubeconfig, "-n", TEAM, *(f"--set={each}" for each in short)]
     built = fedjob(tmp_path, "image", "build", EXAMPLE / "llm-cluster.yaml", f"{host}/llm", *options)
-    with held_by(cluster, TEAM, "smollm2", model):
-        job = run_as_printed(cluster, tmp_path, built, data=[{"name": "smollm2", "claim": "smollm2"}])
-        losses, adapter = (
-            [each.metrics["eval_loss"] for each in job.records()],
-            load_file(job.run / "model.safetensors"),
-        )
-        job.delete()
+    job = run_as_printed(cluster, tmp_path, built)
+    losses = [each.metrics["eval_loss"] for each in job.records()]
+    adapter = load_file(job.run / "model.safetensors")
+    job.delete()
     assert losses[-1] < losses[0]
     assert adapter
     assert all("lora" in name for name in adapter)
