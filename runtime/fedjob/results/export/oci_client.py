@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import requests
@@ -29,9 +29,11 @@ from ...base.text.retry_after import retry_after_seconds
 from ...base.text.sanitize import one_line
 from ...errors import ExportError
 from . import replies
-from .oci_login import Login
 from .replies import host_of, origin
 from .target import OciTarget
+
+if TYPE_CHECKING:
+    from .oci_login import Login  # needs the extra `oci`, which `fedjob submit` may lack
 
 _TIMEOUT_SECONDS = (60, 900)  # to connect or send a block; for a reply, before which a registry may copy the blob
 _REPLY_BYTES = 4 << 20  # the largest manifest that registries are expected to take
