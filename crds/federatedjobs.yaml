@@ -2127,6 +2127,8 @@ spec:
                       - BinsDoNotFit
                       - SplitChanged
                       - SitesDiffer
+                      - RepeatedRows
+                      - MissingByOutcome
                       - CoarseUpdates
                       - ParticipantsChanged
                       - WeightingChanged

@@ -1317,6 +1317,8 @@ spec:
                       - BinsDoNotFit
                       - SplitChanged
                       - SitesDiffer
+                      - RepeatedRows
+                      - MissingByOutcome
                       - CoarseUpdates
                       - ParticipantsChanged
                       - WeightingChanged

@@ -236,7 +236,8 @@ def send_statistics(columns: Any, *, min_count: int = 0) -> None:
     """Take part in a job whose workflow is `Statistics`; return when it is complete. It joins the job if necessary.
 
     columns: a table of pandas, polars or pyarrow, a structured array, or a mapping of names to values [n]: numbers,
-    dates, durations or categories, with NaN, None or the like where one is missing. Only the job's columns are read.
+    dates, durations or categories, with NaN, None or the like where one is missing. Only the job's columns are
+    summarized; the others help to find repeated patients.
     min_count: this site's own smallest cell, if it is larger than the job's `minCount`.
 
     If a feature is missing or unusable, the site declines its tasks with this reason, and raises ValueError once the

@@ -36,7 +36,8 @@ _FAILURES: Final[dict[int, str]] = {
     Fault.REJECTED: "the database rejects the query, which must be one SELECT in its dialect, on tables and columns "
     f"that the site offers; {_AT_THE_SITE}",
     Fault.TIMED_OUT: "the query has exceeded the site's time limit (data[].database.timeoutSeconds); make it faster",
-    Fault.TOO_LARGE: "the query's result exceeds the site's limits (data[].database.maxRows, maxBytes); select less",
+    Fault.TOO_LARGE: "the query's result exceeds the site's limits (data[].database.maxRows, maxBytes); select less, "
+    "or ask the site to raise them",
     Fault.UNFIT_COLUMN: "a column of the query's result has no name of its own, binary data or an invalid date; "
     f"{_AT_THE_SITE}",
     Fault.ROWS_CHANGED: "the site no longer has the job's snapshot, and its database now returns other rows; to go on "

@@ -28,6 +28,7 @@ class DefectKind:
 
 
 SITE_STATE_LOST: Final = "SiteStateLost"
+_REPEAT_EARLIER: Final = "and repeat any earlier job or step that has read the wrong data"
 
 KINDS: Final[Mapping[str, DefectKind]] = {
     # Training
@@ -91,7 +92,17 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     ),
     "SitesDiffer": DefectKind(
         "A site's units, codes or markers for missing values distort the result, or sites have the same rows.",
-        "Check that site's file, units, codes and missing-value markers.",
+        f"Check that site's file, units, codes and missing-value markers, {_REPEAT_EARLIER}.",
+        subject="column",
+    ),
+    "RepeatedRows": DefectKind(
+        "A site's table has the same patients several times, so they count as different people.",
+        f"Give the script one row for each patient, without a join to visits or the like, {_REPEAT_EARLIER}.",
+    ),
+    "MissingByOutcome": DefectKind(
+        "A column has values only for one outcome, so a regression omits the patients with the other.",
+        "Give patients without an event the outcome 0, and a follow-up time that ends at their last contact. Omit a "
+        f"predictor that only one outcome has, {_REPEAT_EARLIER}.",
         subject="column",
     ),
     # Privacy

@@ -12,6 +12,7 @@ from ...api.v1alpha1.workflows.statistics import StatisticsOptions
 from ...errors import LocalProtocolError, RemoteProtocolError
 from ...model import FLModel, MetaKey
 from ...tensors.tree import Block
+from ..repeated_rows import find_repeated_rows
 from ..sums.member import serve
 from ..sums.tasks import TASK_KINDS
 from . import histograms, summaries
@@ -26,7 +27,10 @@ if TYPE_CHECKING:
 def take_part(client: Client, columns: Any, min_count: int) -> None:
     """See `fedjob.send_statistics`."""
     config = client.config
-    if _read_options(config.workflow).is_pooled or config.masking:
+    options = _read_options(config.workflow)
+    for defect in find_repeated_rows(columns):
+        client.report_defect(defect)
+    if options.is_pooled or config.masking:
         serve(client, TASK_KINDS, lambda: Contributor(config, client.keyring, columns, min_count))
         return
     try:

@@ -8,6 +8,7 @@ from functools import cached_property
 
 import numpy as np
 
+from ....api.defects import Defect
 from ....api.v1alpha1.workflows.regression import RegressionOptions
 from ....tensors.tree import Block
 from .. import covariance, families
@@ -23,6 +24,7 @@ class Design:
     matrix: [columns, rows], without the intercept. exposure, weights, offset: neutral if the model has none.
     ranks: of the times, which are not kept. incomplete: number of further rows.
     script_terms: names of the matrix's last columns. encoding: see `terms.digest_encoding`.
+    defects: that the omitted rows prove.
     """
 
     options: RegressionOptions
@@ -35,6 +37,7 @@ class Design:
     incomplete: int
     script_terms: tuple[str, ...]
     encoding: int
+    defects: tuple[Defect, ...]
 
     @property
     def rows(self) -> int:

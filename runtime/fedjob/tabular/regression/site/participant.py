@@ -16,6 +16,7 @@ from ....tensors.tree import Block
 from ....workflows.encodings import opaque
 from ....workflows.peers import Message
 from ....workflows.requests import ANSWER
+from ...repeated_rows import find_repeated_rows
 from ...sums.member import Member, serve
 from ...sums.tasks import ENROL, TASK_KINDS
 from .. import covariance, leverage
@@ -45,7 +46,10 @@ def take_part(client: Client, table: Any, make_terms: MakeTerms | None) -> None:
 
     def create() -> Participant:
         try:
-            return Participant(config, client.keyring, read_design(table, make_terms, options))
+            design = read_design(table, make_terms, options)
+            for defect in (*design.defects, *find_repeated_rows(table)):
+                client.report_defect(defect)
+            return Participant(config, client.keyring, design)
         except ValueError as e:
             raise ValueError(f"{_CALL}{e}") from None
 

@@ -1,0 +1,87 @@
+"""Whether a site's table has the same patients several times, as after a join to visits or a repeated export.  PURE
+
+Equal rows alone prove nothing, since different patients can agree in a few coarse columns. The proof rests on the *key*,
+the column with the most distinct values. If ties in it were chance, most tied rows would differ in another column.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import numpy as np
+
+from ..api.defects import Defect
+from ..tensors.tree import Block
+from . import columns
+
+_PROBED_ROWS: Final = 2000
+_MOST_ROWS: Final = 200_000  # with the probed values of the key; beyond that, no value is rare
+_FEWEST_REPEATED: Final = 10
+_SMALLEST_SHARE: Final = 0.01  # of the patients; fewer repetitions change no result
+_FEWEST_TIES: Final = 3
+_COARSE_VALUES: Final = 10
+_MOST_AGREEING: Final = 0.15  # share of the neighbours
+
+
+def find_repeated_rows(table: Any) -> list[Defect]:
+    """Return the defect `RepeatedRows` if the table has it. The message has no value and no count."""
+    try:
+        codes = _sample_by_key(list(columns.by_name(table, "the table").values()))
+    except ValueError, TypeError, IndexError:  # no table of rows; reading the job's columns names what is wrong
+        return []
+    if codes is None or not _has_repeated_patients(codes):
+        return []
+    return [Defect("RepeatedRows", "the table has rows that repeat in all columns, more often than chance explains")]
+
+
+def _sample_by_key(table: Sequence[Any]) -> Block | None:
+    """Return the ranks [rows, columns] of all rows with some values of the key, which is the first column.
+
+    Returns None if the key proves that too few rows repeat, or if no value of it is rare.
+    """
+    rows = len(table[0])
+    if rows < 2 * _FEWEST_REPEATED or any(len(column) != rows for column in table):
+        return None
+    probed = np.unique(np.linspace(0, rows - 1, _PROBED_ROWS).astype(np.int64))
+    variety = [_rank(column, probed).max() for column in table]
+    key, *others = (table[at] for at in np.argsort(variety, kind="stable")[::-1])
+
+    values = np.asarray(key)
+    if values.dtype == object:
+        wanted = set(values[probed].tolist())
+        selected = np.flatnonzero([value in wanted for value in values.tolist()])
+    else:
+        selected = np.flatnonzero(np.isin(values, values[probed]))
+    key_ranks = _rank(values, selected)
+    if len(selected) > _MOST_ROWS or (np.bincount(key_ranks) > 1).sum() < _FEWEST_REPEATED:
+        return None
+    return np.column_stack([key_ranks, *(_rank(column, selected) for column in others)])
+
+
+def _rank(column: Any, rows: Block) -> Block:
+    """Return the position of some rows' values among their distinct values."""
+    taken = np.asarray(column.take(rows) if hasattr(column, "take") else [column[at] for at in rows.tolist()])
+    if taken.ndim != 1:
+        raise ValueError("no column")
+    ranks: Block = np.unique(taken.astype(str) if taken.dtype == object else taken, return_inverse=True)[1]
+    return ranks
+
+
+def _has_repeated_patients(codes: Block) -> bool:
+    """codes: [rows, columns], the ranks of the values, with the key first."""
+    distinct, counts = np.unique(codes, axis=0, return_counts=True)
+    is_tie = distinct[1:, 0] == distinct[:-1, 0]  # for each pair of neighbours
+    is_alone = ~(np.append(is_tie, False) | np.append(False, is_tie))
+    repeated = (is_alone & (counts > 1)).sum()
+    if repeated < max(_FEWEST_REPEATED, _SMALLEST_SHARE * len(distinct), is_tie.sum()):
+        return False
+
+    # A column that follows from the key, or seldom varies, is also equal by chance. Neighbours then agree in it.
+    coarse = distinct[:, 1:] * _COARSE_VALUES // (distinct[:, 1:].max(axis=0) + 1)
+    differences = (coarse[1:] != coarse[:-1]).sum(axis=1)
+    if (differences == 0).mean() > _MOST_AGREEING:
+        return False
+    # Rows that share the key but differ in a single column show that the key names a group, such as a postcode.
+    compared = differences[is_tie] if is_tie.sum() >= _FEWEST_TIES else differences
+    return bool(np.median(compared) >= 2)

@@ -1,0 +1,102 @@
+"""Tables from which a job would compute a wrong result: repeated patients, and values that depend on the outcome."""
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pytest
+
+import fedjob
+from fedjob import testing
+from fedjob.api import Statistics
+from fedjob.api.v1alpha1.defects import Acceptance
+from fedjob.errors import JobFailed
+from fedjob.tabular.repeated_rows import find_repeated_rows
+from harness.regression import describe_model, fail, hospitals, run
+
+
+def draw_cohort(rows, seed=0):
+    random = np.random.default_rng(seed)
+    return pd.DataFrame(
+        {
+            "age": random.integers(30, 90, rows),
+            "sex": random.choice(["f", "m"], rows),
+            "bmi": random.normal(27, 4, rows).round(1),
+            "days": random.integers(1, 1800, rows),
+            "died": random.random(rows) < 0.4,
+        }
+    )
+
+
+def join_to_visits(table):
+    return table.loc[table.index.repeat(np.random.default_rng(1).integers(1, 5, len(table)))]
+
+
+def add_ids(table):
+    return table.assign(id=[f"P{number}" for number in range(len(table))])
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        join_to_visits(draw_cohort(40)),
+        join_to_visits(draw_cohort(480)),
+        join_to_visits(add_ids(draw_cohort(20_000))).sample(frac=1, random_state=0),
+        pd.concat([table := add_ids(draw_cohort(5000)), table[:200]]),
+        pa.table(join_to_visits(draw_cohort(480)).to_dict("list")),
+        join_to_visits(draw_cohort(480).assign(empty=None)).to_dict("list"),
+    ],
+)
+def test_repeated_patients_are_found(table):
+    assert [each.reason for each in find_repeated_rows(table)] == ["RepeatedRows"]
+
+
+def draw_natural_tables(rows, seed):
+    table = draw_cohort(rows, seed)
+    random = np.random.default_rng(seed)
+    rare = random.random(rows) < 0.05
+    area = random.integers(rows // 3, size=rows)
+    is_ill = random.random(rows) < 0.3
+    yield from (table[names] for names in (table.columns, ["age"], ["age", "sex", "died"], ["days", "sex", "died"]))
+    yield {"days": table.days, "square": table.days**2, "years": table.days // 365, "outcome": rare}
+    yield {"days": table.days, "female": table.sex == "f", "male": table.sex == "m"}
+    yield {"area": area, "income": area * 7919 % 1000, "density": area * 104729 % 500, "outcome": table.died}
+    yield {"cost": is_ill * random.exponential(900, rows), "visits": is_ill * table.days, "sex": table.sex}
+    yield table.assign(bmi=table.bmi.where(is_ill), days=table.days.where(is_ill))
+    yield add_ids(table[: rows // 3]).sample(rows, replace=True, random_state=seed).assign(bmi=table.bmi.to_numpy())
+
+
+@pytest.mark.parametrize("rows", [30, 300, 3000, pytest.param(100_000, marks=pytest.mark.nightly)])
+def test_rows_that_are_equal_by_chance_are_no_defect(rows):
+    for seed in range(3):
+        assert [at for at, table in enumerate(draw_natural_tables(rows, seed)) if find_repeated_rows(table)] == []
+
+
+def test_a_job_fails_on_repeated_patients_unless_it_accepts_them():
+    tables = hospitals("Cox")
+    tables["b"] = join_to_visits(tables["b"])
+    assert fail(tables, describe_model("Cox")).startswith("RepeatedRows: b: ")
+    assert run(tables, describe_model("Cox"), accept=[Acceptance(reason="RepeatedRows", site="b")])
+
+    scripts = {site: testing.Script(lambda own=own: fedjob.send_statistics(own)) for site, own in tables.items()}
+    with pytest.raises(JobFailed, match="repeat in all columns"):
+        testing.run(Statistics(rounds=1, options={"features": [{"name": "age"}]}), None, scripts)
+
+
+@pytest.mark.parametrize(
+    ("family", "column", "is_kept"),
+    [("Cox", "months", True), ("Cox", "months", False), ("Cox", "y", True), ("Logistic", "y", True), ("Logistic", "age", True)],
+)  # fmt: skip
+def test_a_column_with_values_for_only_one_outcome_fails_the_job(family, column, is_kept):
+    tables = hospitals(family)
+    own = tables["b"]
+    own[column] = own[column].astype(float).where(own["y"] == is_kept)
+    said = fail(tables, describe_model(family))
+    assert said.startswith("MissingByOutcome: b: ")
+    assert repr(column) in said
+
+
+def test_values_that_are_often_missing_at_random_are_no_defect():
+    tables = hospitals("Cox")
+    for column, step in ("y", 3), ("months", 5):
+        tables["c"][column] = tables["c"][column].astype(float).mask(tables["c"].index % step == 0)
+    assert run(tables, describe_model("Cox"))
