@@ -26,7 +26,7 @@ import fedjob
 fedjob.init({"w": np.zeros((40, 40), np.float32)})
 while fedjob.is_running():
     w = fedjob.receive().params["w"]
-    versions = {"numpy": int(np.__version__[0]), "protobuf": int(google.protobuf.__version__[0])}
+    versions = {"numpy": float(np.__version__[:3]), "protobuf": int(google.protobuf.__version__[0])}
     fedjob.send(fedjob.FLModel(params={"w": w + np.float32(0.25)}, metrics=versions))
 """
 # The tests of code that calls the dependencies.
@@ -61,7 +61,7 @@ def test_a_job_runs_with_sites_of_the_lowest_and_the_locked_versions(lowest: Pat
         folder = job / "runs" / f"job-{number:02d}"
         assert load_file(folder / "model.safetensors")["w"] == pytest.approx(0.5)
         told = read_history(folder / "history.jsonl")[-1].sites
-        assert told["a"].metrics == {"numpy": 1, "protobuf": 5} != told["b"].metrics
+        assert told["a"].metrics == {"numpy": 2.3, "protobuf": 5} != told["b"].metrics
         assert (folder / "report.html").is_file()
 
 
@@ -84,7 +84,7 @@ def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path, monkeypatch: py
     tools = ["pytest", "pytest-timeout", "hypothesis", "safetensors", "openpyxl", "opacus", "scikit-learn", "kopf"]
     tools += ["frictionless", "chardet<6"]  # the lowest requests warns of a later chardet
     kept = ["--constraints", tmp_path / "pins.txt"]
-    environments.uv("pip", "install", "--python", python, *kept, *tools, *environments.cpu_torch())
+    environments.uv("pip", "install", "--python", python, *kept, *tools, environments.require_torch())
     command = [python, "-m", "pytest", "-p", "no:cacheprovider", "--tb=short", *TESTS]
     subprocess.run(command, cwd=ROOT, env={**os.environ, "ONLY": ""}, check=True)
 
@@ -92,7 +92,7 @@ def test_the_tests_pass_with_the_lowest_versions(tmp_path: Path, monkeypatch: py
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     "other",
-    ["flwr==1.42.*", "flwr[simulation]==1.42.*", "nemo-toolkit[asr,nlp]==2.7.*", "tensorflow==2.19.*", "wandb==0.25.*"],
+    ["flwr==1.42.*", "flwr[simulation]==1.42.*", "nemo-toolkit[asr]==3.0.*", "tensorflow==2.22.*", "wandb==0.25.*"],
 )
 def test_it_resolves_beside(other: str, tmp_path: Path) -> None:
     (tmp_path / "wanted.txt").write_text(

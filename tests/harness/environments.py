@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
 import sys
@@ -63,6 +62,6 @@ def lowest(folder: Path, *extras: str) -> Path:
     return create(folder / "venv", "--no-deps", "--requirements", pins)
 
 
-def cpu_torch() -> list[str]:
-    """Return the arguments of uv for the locked PyTorch without CUDA: from UV_FIND_LINKS, or else from its own index."""
-    return [*([] if os.environ.get("UV_FIND_LINKS") else ["--torch-backend", "cpu"]), f"torch=={locked()['torch']}+cpu"]
+def require_torch() -> str:
+    """Return the requirement of the locked PyTorch, which uv links from its cache as for the tests' own environment."""
+    return f"torch=={locked()['torch']}"

@@ -26,7 +26,7 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The Python of an environment with NeMo and fedjob's requirements; it takes 2 GB."""
     folder = tmp_path_factory.mktemp("nemo")
     (folder / "excluded.txt").write_text("cuda-bindings")
-    wanted = ["nemo-toolkit[asr]==2.7.3", *environments.requirements(), *environments.cpu_torch()]
+    wanted = ["nemo-toolkit[asr]==2.7.3", *environments.requirements(), environments.require_torch()]
     tools = [f"{name}=={environments.locked()[name]}" for name in ("pytest", "pytest-timeout", "hypothesis")]
     yield str(environments.create(folder / "venv", "--excludes", folder / "excluded.txt", *wanted, *tools))
     shutil.rmtree(folder)

@@ -50,7 +50,7 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """An environment with the example's requirements, except for kernels that need CUDA."""
     folder = tmp_path_factory.mktemp("automodel")
     (folder / "excluded.txt").write_text("quack-kernels\nflashoptim\n")
-    wanted = ["-r", EXAMPLE / "requirements.txt", *environments.requirements(), *environments.cpu_torch()]
+    wanted = ["-r", EXAMPLE / "requirements.txt", *environments.requirements(), environments.require_torch()]
     yield environments.create(folder / "venv", "--excludes", folder / "excluded.txt", *wanted)
     shutil.rmtree(folder)
 
