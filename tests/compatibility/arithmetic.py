@@ -1,6 +1,6 @@
 """Prints the digest of what each kind of arithmetic gives, as JSON. Usage: arithmetic.py
 
-numpy 1 and 2 choose different dtypes where an operand is a scalar, so the model has every dtype, and scalars.
+The model has every dtype, and scalars, for which versions of numpy may choose different dtypes.
 """
 
 from __future__ import annotations
@@ -38,10 +38,16 @@ EXCHANGES = (
 )
 
 
+def narrow(values, dtype):
+    """ml_dtypes before 0.7 rounds a float64 twice, so the sites do so in every version."""
+    wide = np.asarray(values)
+    return (wide.astype(np.float32) if dtype == ml_dtypes.bfloat16 else wide).astype(dtype)
+
+
 def numbers(seed: int) -> dict[str, np.ndarray]:
     random = np.random.RandomState(seed)  # its numbers are the same in every version
     return {
-        f"{np.dtype(dtype).name}-{len(shape)}": np.asarray(random.uniform(-1, 1, shape)).astype(dtype)
+        f"{np.dtype(dtype).name}-{len(shape)}": narrow(random.uniform(-1, 1, shape), dtype)
         for dtype in DTYPES
         for shape in ((), (3,), (40, 40))
     }
@@ -54,9 +60,7 @@ def trainer(seed: int) -> testing.Client:
         wide = {name: value.astype(np.float64) for name, value in received.params.items() if name not in CONSTANTS}
         gradients = {name: wide[name] - optimum.astype(np.float64) for name, optimum in numbers(seed).items()}
         gradients = received.correction.apply(wide, gradients, 0.3)
-        params = {
-            name: np.asarray(wide[name] - 0.3 * gradients[name]).astype(received.params[name].dtype) for name in wide
-        }
+        params = {name: narrow(wide[name] - 0.3 * gradients[name], received.params[name].dtype) for name in wide}
         return FLModel(params=params | CONSTANTS, meta={"num_examples": 7 * seed})
 
     return train
