@@ -153,6 +153,18 @@ def test_an_ethics_reference_finds_a_study_without_jobs_also_after_the_register_
     check_story()
 
 
+def test_the_id_of_one_step_finds_the_transfers_of_all_steps(site):
+    decision = {"event": "decision", "reason": "Accepted", "title": "Spleen", "namespace": "team-a"}
+    site.write_audit_log(
+        {**decision, "job": "compare", "jobUID": "first", "study": "study-a"},
+        {**decision, "job": "train", "jobUID": "second", "study": "study-b"},
+        {**decision, "job": "foreign", "jobUID": "third", "study": "study-c", "namespace": "team-b"},
+    )
+    site.add_client_entries("second", {**UPDATE, "round": 77})
+    shown = site.run("audit", "show", "--study", "study-a")
+    assert ("round=77" in shown, "foreign" in shown) == (True, False)
+
+
 def test_an_ethics_reference_finds_entries_of_a_study_that_lack_it_and_an_undecided_job(site, visitor):
     study = {"event": "study", "study": "study-1", "title": "Lungs"}
     terms = {"digest": "d", "maxJobs": 3, "until": "2030-01-01T00:00:00Z"}

@@ -113,6 +113,14 @@ def test_a_site_without_any_foreground_stops_the_study(project, tmp_path):
         compare(project)
 
 
+def test_labels_that_were_never_drawn_stop_the_study(project, tmp_path):
+    for path in sorted((tmp_path / "scans/site-3/labelsTr").iterdir())[:6]:
+        file = nib.load(path)
+        nib.Nifti1Image(np.zeros(file.shape, np.uint8), file.affine).to_filename(path)
+    with pytest.raises(ValueError, match="many labels of this site, such as that of case_00, are all background"):
+        compare(project)
+
+
 def test_one_ct_without_its_offset_stops_the_study(project, tmp_path):
     file = nib.load(path := tmp_path / "scans/site-1/imagesTr/case_03_0000.nii.gz")
     nib.Nifti1Image(file.get_fdata() + 1024, file.affine).to_filename(path)

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import importlib
 import json
+import runpy
 import shutil
+import sys
+from pathlib import Path
 
 import nibabel as nib
 import numpy as np
@@ -204,6 +207,24 @@ def test_a_wrong_folder_is_explained(data, tmp_path, change, message):
     change(tmp_path)
     with pytest.raises(ValueError, match=message):
         data.load()
+
+
+def test_dice_is_that_of_the_scans_grid_and_counts_false_findings(data, tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "data", data)
+    script = runpy.run_path(Path(data.__file__).with_name("train.py"))
+    fine = {"spacing": (1, 0.5, 2), "axes": "LPS"}
+    save(tmp_path, "organ.nii", volume(value=900, **fine), volume(**fine))
+    save(tmp_path, "spot.nii", volume(value=900, **fine), volume(value=0, **fine))
+    cases = {case.name: data.prepare(case) for case in data.find_cases()}
+
+    class Threshold(torch.nn.Module):
+        def forward(self, image):
+            return torch.cat([-image, image], dim=1) - torch.tensor([0, 2]).view(1, 2, 1, 1, 1)
+
+    organ, spot = script["evaluate"](Threshold(), [cases["organ"], cases["spot"]]).ravel().tolist()
+    assert cases["organ"]["truth"].shape == volume(**fine).shape
+    assert 0.8 < organ < 1  # on the model's coarser grid, the threshold would score 1
+    assert spot == 0
 
 
 @pytest.mark.rotate(1)

@@ -59,7 +59,8 @@ def average(sums: Sums, name: str, estimates: Sequence[Estimate], bounds: tuple[
     correlation = weighted / rows if rows > 0 else 1.0  # which gives the widest interval
     independent, spread = _bound_variance(errors)
     variance = (independent + correlation * spread) / len(estimates) ** 2
-    return estimate_symmetric(value, variance, bounds).figure
+    fewest_rows = min((each.rows for each in estimates if each.rows is not None), default=None)
+    return estimate_symmetric(value, variance, bounds, rows=fewest_rows).figure
 
 
 def _bound_variance(errors: Sequence[float]) -> tuple[float, float]:

@@ -19,10 +19,11 @@ _NORMAL_FROM_ROWS: Final = 100_000
 
 @dataclass(frozen=True)
 class Estimate:
-    """A figure with its standard error, which is None if the rows give none."""
+    """A figure with its standard error, which is None if the rows give none. rows: of a mean, for Student's interval."""
 
     figure: Figure
     standard_error: float | None = None
+    rows: int | None = None
 
 
 def estimate_symmetric(
@@ -33,7 +34,7 @@ def estimate_symmetric(
     if not _LEAST_ERROR * abs(value) < error < math.inf or (rows is not None and rows < 2):
         return Estimate(Figure(value), 0.0 if error < math.inf and (rows is None or rows >= 2) else None)
     margin = error * (Z if rows is None else _find_t(rows))
-    return Estimate(Figure(value, max(value - margin, bounds[0]), min(value + margin, bounds[1])), error)
+    return Estimate(Figure(value, max(value - margin, bounds[0]), min(value + margin, bounds[1])), error, rows)
 
 
 def estimate_on_logit_scale(value: float, variance: float) -> Estimate:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pydantic import TypeAdapter
 
 from ..api import JobSpec
-from ..api.defects import Defect
+from ..api.defects import Defect, explain, is_accepted
 from ..api.v1alpha1.privacy import collusion
 
 Settings = Mapping[str, frozenset[str]]
@@ -65,7 +65,13 @@ def changed_fields(earlier: Settings, spec: JobSpec) -> list[str]:
     return changed
 
 
-def find_weakenings(before: JobSpec, after: JobSpec) -> Iterator[Defect]:
+def require_same_protections(before: JobSpec, after: JobSpec) -> None:
+    """Raise JobFailed if a job resumes with a weaker protection than its rounds had, and does not accept that."""
+    if unaccepted := [defect for defect in _find_weakenings(before, after) if not is_accepted(after.accept, defect)]:
+        raise explain(unaccepted, after.accept)
+
+
+def _find_weakenings(before: JobSpec, after: JobSpec) -> Iterator[Defect]:
     """Yield a defect for each protection of a job that is weaker when the job resumes."""
     was, now = before.privacy, after.privacy
     if was.masks and not now.masks:

@@ -142,7 +142,8 @@ def _describe_completion(run: JobRun, stop_reason: str, missing_scores: list[str
     """Return the result of a complete job. stop_reason: see `Plan`. missing_scores: of each evaluation, or ""."""
     progress = run.progress
     by_site = {site: progress.participation.get(site, Participation()) for site in run.coordinator.clients}
-    summary = participation.summary(progress.completed_rounds, progress.total_rounds, by_site)
+    former = [site for site, part in progress.participation.items() if part.answered and site not in by_site]
+    summary = participation.summary(progress.completed_rounds, progress.total_rounds, by_site, former)
     if run.spec.workflow.only_evaluates:
         summary = "the job has evaluated its initial model, without training"
     elif progress.have_scripts_ended:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from ..base.text.absences import explain, root_cause
@@ -38,14 +38,18 @@ def of(history: Iterable[RoundRecord]) -> dict[str, Participation]:
     return found
 
 
-def summary(completed: int, total: int, sites: Mapping[str, Participation]) -> str:
+def summary(completed: int, total: int, sites: Mapping[str, Participation], former: Collection[str] = ()) -> str:
     """Summarize a job's rounds: `3 of 3 rounds; b missed 2 of 3 rounds (why); no other site missed a round`.
 
     completed, total: rounds. Sites that missed the most rounds come first; of many sites, the rest is counted.
+    former: the sites that contributed to some rounds, and were then removed from the job.
     """
     rounds = f"{completed:,} of {plural(total, 'round')}"
+    if former:
+        rounds += f"; the result includes earlier rounds of {names_text(sorted(former), _MOST_NAMED)}, since removed"
+    every_site = "every remaining site" if former else "every site"
     if all(part.answered == part.asked == completed for part in sites.values()):
-        return f"{rounds}; every site contributed to every round"
+        return f"{rounds}; {every_site} contributed to every round"
 
     ranked = sorted(sites.items(), key=lambda each: (each[1].answered - each[1].asked, each[0]))
     absent = [(name, part) for name, part in ranked if part.answered < part.asked]
@@ -56,7 +60,7 @@ def summary(completed: int, total: int, sites: Mapping[str, Participation]) -> s
     if idle:
         facts.append(f"{names_text(idle)} had no task")
     if not facts:  # the job samples its sites, or a site joined later
-        facts.append("every site contributed whenever it was selected")
+        facts.append(f"{every_site} contributed whenever it was selected")
     elif len(absent) + len(idle) < len(sites):
         facts.append("no other site missed a round")
     return "; ".join([rounds, *facts])

@@ -53,6 +53,15 @@ def card_of(folder: Path, *, best: bool = False) -> str:
     return render_card(read_run(folder, lambda *_: None, best=best))
 
 
+def test_a_card_says_that_the_data_was_synthetic(tmp_path):
+    folder = copy_run(tmp_path)
+    assert "synthetic" not in card_of(folder)
+    job = yaml.safe_load((folder / "job.yaml").read_text())
+    job["spec"]["trainer"]["env"] = [{"name": "TEMPLATE_DATA", "value": "synthetic"}]
+    (folder / "job.yaml").write_text(yaml.safe_dump(job))
+    assert "All sites used synthetic data" in card_of(folder)
+
+
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_run_of_any_release_is_exported_to_a_directory(release: str, tmp_path: Path) -> None:
     run = FOLDER / release / "finished" / RUN

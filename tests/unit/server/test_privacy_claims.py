@@ -89,6 +89,17 @@ def test_masks_are_not_claimed_unless_every_round_had_them(attempt, settings):
     assert parameters == {"privacy.secureAggregation": "(differs between rounds)"}
 
 
+def test_the_summary_names_a_site_that_was_removed(attempt, monkeypatch):
+    results, conclude = [], runner._describe_completion
+    monkeypatch.setattr(runner, "_describe_completion", lambda *given: results.append(conclude(*given)) or results[-1])
+    attempt(1, PLAIN)
+    attempt(2, PLAIN, sites="abc")
+    assert results[-1].message == (
+        "2 of 2 rounds; the result includes earlier rounds of d, since removed; every remaining site contributed to "
+        "every round"
+    )
+
+
 def test_the_weakest_setting_of_any_round_is_stated(attempt):
     attempt(1, masks(colluding_sites=0))
     last = attempt(2, masks(colluding_sites=2, metrics="Withhold"))

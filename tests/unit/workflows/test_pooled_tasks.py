@@ -40,6 +40,13 @@ def scoring(add):
     return main
 
 
+def test_the_average_of_equal_structures_has_their_students_interval():
+    scores = np.repeat([[0.6], [0.8], [0.9]], 2, axis=1)
+    result = run(scoring(lambda *_: fedjob.add_case_scores("dice", scores)), sites="a")
+    lows = [row.figures["mean"].low for row in result.history[0].details.scores]
+    assert lows == pytest.approx([0.7667 - 4.3027 * 0.0882] * 3, abs=1e-3)
+
+
 @cache
 def run_study(privacy):
     return run(study.main, "abcxy", privacy=privacy, operating_point=None)

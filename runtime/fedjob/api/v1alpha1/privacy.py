@@ -194,7 +194,7 @@ def broken_mask_rules(privacy: Privacy, workflow: Workflow, sites: int, params: 
     elif workflow.model_dump()["options"].get("drift"):
         yield Broken(field, "Masks", "None with workflow.options.drift, which reads single updates")
     elif sampled < FEWEST_MASKED:
-        why = "from the mean of two, each site can compute the other's update"
+        why = "from the mean of two, each site can compute the other's update; add a site, or remove the masks"
         yield Broken(where, sampled, f"at least {FEWEST_MASKED} sites a round with secure aggregation: {why}")
     elif sampled > MOST_MASKED:
         why = "each site makes a mask for every other"

@@ -656,7 +656,8 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "NeedsApproval": Reason(
                 "The policy requires a person's approval.",
-                "Have an administrator of the site run `fedjob approve JOB` there, or `fedjob-site approve JOB` on its machine.",
+                "Have an administrator of the site run `fedjob approve JOB` there, or `fedjob-site approve JOB` on its "
+                "machine. If the site has withdrawn, suspend the job, remove the site, and submit it with --resume.",
             ),
             "Denied": Reason(
                 "An administrator of the site denied the job.",

@@ -34,7 +34,7 @@ class Page:
 
     def add_row(self, label: str, text: str) -> None:
         """Add a text beside a label, or without one below the previous text."""
-        start = f"  {label:{_LABEL_COLUMNS}}"
+        start = f"  {label:{_LABEL_COLUMNS - 1}} "
         self._add_wrapped(start, " " * (len(start) + 2), reveal(text), at_blanks=True)
 
     def add_rows(self, label: str, texts: Sequence[str], most: int = _MOST_ITEMS) -> None:

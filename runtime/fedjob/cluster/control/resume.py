@@ -9,9 +9,11 @@ from ...api.v1alpha1 import adoption
 from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import names_text
 from ...base.text.sanitize import one_line
+from ...errors import JobFailed
 from ...jobfile import JobFileError, site_state
 from ...jobfile.changes import Change, explain_refusals
 from ...jobfile.changes import changes as differences
+from ...privacy.attempt_settings import require_same_protections
 from ..client import Connection
 from ..errors import ApiFailure, ClusterError, JobNotFound, JobStateError
 from ..events import announce, notify
@@ -172,6 +174,11 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
         return [Change("spec", "invalid", "valid", f"mends {e}")]
     if refused := explain_refusals(found):
         raise ClusterError(one_line(refused))
+    if _completed(before):
+        try:  # the server would notice it only after all sites have approved the job again
+            require_same_protections(stored(before).spec, new.spec)
+        except JobFailed as e:
+            raise ClusterError(f"{e.reason}: {e.message}") from None
     return [change for change in found if change.field != "spec.suspend"]
 
 

@@ -16,6 +16,7 @@ from ...api.v1alpha1.defects import KINDS
 from ...api.v1alpha1.workflows.overlap import overlaps
 from ...base.text.formatting import plural
 from ...base.text.sanitize import one_line
+from ...jobfile import synthetic_data
 from ...jobfile.delta import find_large_deltas
 from ...telemetry import missing_sites
 from ...telemetry.privacy import UNVERIFIED
@@ -25,6 +26,10 @@ from ..report.summary import join_records
 from .card_scores import describe_scores
 from .lineage import Lineage
 from .markdown import escape, render_list, render_table
+
+_SYNTHETIC = (
+    "**All sites used synthetic data from a template, so neither the model nor its scores describe real data.**"
+)
 
 CARD_FILE = "README.md"
 
@@ -75,6 +80,7 @@ def render_card(run: Run) -> str:
         f"# {escape(title)}",
         "fedjob generated this card from the records of a federated learning job. The card is not a certification, "
         "and makes no claim of compliance with any law or standard.",
+        *([_SYNTHETIC] if _has_synthetic_data(run.spec) else ()),
         *_describe_study(run.spec),
         *_describe_lineage(run),
         *(() if run.spec.workflow.only_evaluates else _describe_sites(run.lineage)),
@@ -106,6 +112,10 @@ def _render_front_matter(title: str, lineage: Lineage) -> str:
     if base and base.relation:
         metadata["library_name"] = "peft" if base.relation == "adapter" else "transformers"
     return f"---\n{yaml.safe_dump(metadata, allow_unicode=True, sort_keys=False)}---"
+
+
+def _has_synthetic_data(spec: JobSpec) -> bool:
+    return synthetic_data.is_requested(spec) and not synthetic_data.is_overridden(spec)
 
 
 def _describe_study(spec: JobSpec) -> Iterator[str]:

@@ -16,7 +16,6 @@ from typing import Any
 
 from ...api import FederatedJob, JobSpec
 from ...api.config import ServerConfig
-from ...api.defects import explain, is_accepted
 from ...api.v1alpha1.defects import KINDS
 from ...base.files import atomic_write, exists, list_matches, remove_temporary
 from ...base.text.formatting import round_text
@@ -135,12 +134,8 @@ def _is_open_round_unusable(config: ServerConfig, last: Attempt | None, scripts:
 
 def _require_same_protections(config: ServerConfig, last: Attempt) -> None:
     """Raise JobFailed if a job that has completed rounds resumes with a weaker protection, and does not accept that."""
-    if not exists(config.run / HISTORY_FILE):
-        return
-    spec = config.job.spec
-    weakenings = attempt_settings.find_weakenings(last.job.spec, spec)
-    if unaccepted := [defect for defect in weakenings if not is_accepted(spec.accept, defect)]:
-        raise explain(unaccepted, spec.accept)
+    if exists(config.run / HISTORY_FILE):
+        attempt_settings.require_same_protections(last.job.spec, config.job.spec)
 
 
 def _require_replaceable_updates(config: ServerConfig, last: Attempt) -> None:

@@ -16,6 +16,10 @@ def select_study(entries: Sequence[Entry], search: str, known: Iterable[str] = (
     named = [each for each in decisions if _names_study(each, search)]
     subjects = {*known, *(subject for each in named for subject in _list_subjects(each))}
 
+    # Each step of a study has an approval with its own ID, and the ID of any step stands for all.
+    for facts in (each.facts for each in named if each.facts.get("study") == search and "title" in each.facts):
+        subjects |= find_jobs(decisions, str(facts["title"]), str(facts.get("namespace")))
+
     # The entry of an approval may lack the ethics reference, but has the digest of the job that was reviewed.
     digests = {str(each.facts["digest"]) for each in named if "digest" in each.facts}
     approvals = (each for each in decisions if each.event == "study" and str(each.facts.get("digest")) in digests)

@@ -10,6 +10,7 @@ import numpy as np
 import fedjob
 
 AIR = -1024  # in Hounsfield units; scanners pad with lower values
+MOST_EMPTY = 0.25  # share of a site's labels without any of several classes; more were probably never drawn
 DIRECTIONS = ("right", "anterior", "superior")
 DARK_VOXELS = "dark voxels, intensity"
 OF_FIRST_CLASS = ("first class, intensity", "first class, diameter (mm)")
@@ -107,6 +108,10 @@ def check_site(described):
     """Raise ValueError for the mistakes that a mean over the site's cases would hide. described: the row of each case."""
     if not any(row["is labelled"] for row in described.values()):
         raise ValueError("all labels of this site are background; check them")
+    empty = [case.name for case, row in described.items() if not row["is labelled"]]
+    if len(data.LABELS) > 2 and len(empty) > MOST_EMPTY * len(described):
+        fix = "draw them or remove those cases; if these patients have none of the classes, raise MOST_EMPTY in compare.py"
+        raise ValueError(f"many labels of this site, such as that of {empty[0]}, are all background; {fix}")
     shifted = [case.name for case, row in described.items() if row["lacks offset"]]
     if 0 < len(shifted) < len(described):
         raise ValueError(f"{shifted[0]} is not in Hounsfield units, unlike other cases; add its offset of -1024")

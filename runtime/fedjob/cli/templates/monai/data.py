@@ -9,7 +9,7 @@ import numpy as np
 import scans
 import torch
 from monai.data import MetaTensor, NibabelReader
-from monai.transforms import LoadImage, NormalizeIntensity, ScaleIntensityRange, Spacing
+from monai.transforms import LoadImage, NormalizeIntensity, ScaleIntensityRange, Spacing, SpatialResample
 
 # These define the model, so they are the same at all sites, whichever classes a site has.
 LABELS = [0, 1]  # the voxel value of each class, background first: [0, 255] for such masks, [0, 1, 2] for two organs
@@ -24,9 +24,12 @@ MILLIMETRES = {1: 1000.0, 3: 0.001}  # in the units of NIfTI whose codes these a
 def load():
     """Return the cases for training, and those for testing; see `scans.split`. They stay in memory.
 
-    A case is {"image": float32 [CHANNELS, x, y, z], "label": uint8 [1, x, y, z]}, with positions in LABELS.
+    A case is {"image": float32 [CHANNELS, x, y, z], "label": uint8 [1, x, y, z]}, with positions in LABELS. "affine" is
+    that of both, and "truth" is the label on the scan's own grid.
     """
     train, test = ([prepare(case) for case in part] for part in scans.split(find_cases()))
+    for case in train:
+        del case["truth"]  # only the scores need it
     if not any(case["label"].any() for case in train + test):
         raise ValueError(f"all labels of this site are background at {SPACING} mm; check them, and SPACING in data.py")
     return train, test
@@ -48,7 +51,17 @@ def prepare(case):
     image = Spacing(SPACING, mode="bilinear", dtype=np.float32)(MetaTensor(scan.image, affine=scan.affine))
     label = Spacing(SPACING, mode="nearest", dtype=np.float32)(MetaTensor(scan.classes[None], affine=scan.affine))
     channels = [normalize(channel, modality) for channel, modality in zip(image, MODALITIES, strict=True)]
-    return {"image": torch.stack(channels), "label": label.as_tensor().to(torch.uint8)}
+    truth = MetaTensor(scan.classes.astype(np.uint8), affine=scan.affine)
+    label = label.as_tensor().to(torch.uint8)
+    return {"image": torch.stack(channels), "label": label, "affine": image.affine, "truth": truth}
+
+
+def restore(logits, case):
+    """Return the predicted classes on the scan's own grid. logits: [classes, x, y, z] on that of the case's image."""
+    truth = case["truth"]
+    resample = SpatialResample(mode="bilinear", dtype=np.float32)
+    restored = resample(MetaTensor(logits, affine=case["affine"]), truth.affine, truth.shape)
+    return restored.as_tensor().argmax(dim=0)
 
 
 def normalize(channel, modality):

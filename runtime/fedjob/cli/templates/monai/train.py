@@ -8,8 +8,6 @@ import torch
 from monai.data import DataLoader, Dataset
 from monai.inferers import sliding_window_inference
 from monai.losses import DiceCELoss
-from monai.metrics import compute_dice
-from monai.networks import one_hot
 from monai.networks.nets import UNet
 from monai.transforms import Compose, RandCropByPosNegLabeld, SpatialPadd
 from monai.utils import set_determinism
@@ -45,16 +43,22 @@ def train(model, optimizer, cases):
 
 @torch.no_grad()
 def evaluate(model, cases):
-    """Return the Dice scores [cases, classes] without the background. NaN: the case's label lacks that class."""
+    """Return the Dice scores [cases, classes] without the background, on each scan's own grid.
+
+    A class that a case lacks scores 0 if the model finds it there, and otherwise NaN, which no mean counts.
+    """
     model.eval()
     scores = []
     for case in cases:
         # Only the patches go to the device: a whole volume may not fit.
         logits = sliding_window_inference(case["image"][None], PATCH, 8, model, sw_device=DEVICE)
-        found = logits.argmax(dim=1, keepdim=True)
-        truth = one_hot(case["label"][None], CLASSES)
-        scores.append(compute_dice(one_hot(found, CLASSES), truth, include_background=False))
-    return torch.cat(scores)
+        found, truth = data.restore(logits[0].cpu(), case), case["truth"].as_tensor()
+        scores.append([compute_dice(found == at, truth == at) for at in range(1, CLASSES)])
+    return torch.tensor(scores)
+
+
+def compute_dice(found, truth):
+    return float(2 * (found & truth).sum() / (found.sum() + truth.sum()))
 
 
 def main():
@@ -75,7 +79,7 @@ def main():
             continue
 
         scores = evaluate(model, test_cases)  # of the global model, before local training
-        # The server averages each class over all sites' cases that have it, and `dice` over the classes.
+        # The server averages each class over all sites' cases that have a score for it, and `dice` over the classes.
         fedjob.add_case_scores("dice", scores, classes=data.LABELS[1:] if CLASSES > 2 else None)
         if fedjob.is_evaluate():  # the final model
             fedjob.send(fedjob.FLModel(metrics={}))
