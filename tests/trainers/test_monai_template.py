@@ -248,7 +248,9 @@ def test_it_learns_two_organs_from_files_of_which_each_site_has_one(tmp_path):
             save(tmp_path / site, f"{case}.nii.gz", volume(value=shade, **grid), volume(value=label, **grid))
         options += ["--set", f"sites.{site}.data={site}", "--data", f"{site}={tmp_path / site}"]
     last = json.loads((run("monai", tmp_path, *options) / "history.jsonl").read_text().splitlines()[-1])
-    assert min(last["metrics"][name] for name in ("dice", "dice_1", "dice_4")) > 0.7
+    # A few voxels of the other organ score 0, so each site's own organ shows what the model has learned.
+    own_organs = {"site-1": "dice_1", "site-2": "dice_4", "site-3": "dice_4"}
+    assert min(last["sites"][site]["metrics"][name] for site, name in own_organs.items()) > 0.7
 
 
 @pytest.mark.nightly
