@@ -185,8 +185,11 @@ def _is_omitted(source: Source, folder: Path, name: str) -> bool:
 
 def _is_query(source: Source, folder: Path, name: str) -> bool:
     """Return whether a file is the query of this job, or of another step in the job file."""
+    queries = [site.query for site in source.job.spec.sites]
     try:
-        return name in text_of(source.path) or read_query(folder / name) in [s.query for s in source.job.spec.sites]
+        if name in text_of(source.path):
+            return True
+        return read_query(folder / name) in queries  # --set can name a file that the job file does not
     except JobFileError:
         return False
 

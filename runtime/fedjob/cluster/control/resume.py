@@ -169,14 +169,15 @@ def _changes(before: Raw, after: Raw, document: Raw) -> list[Change]:
     except JobFileError as e:
         raise ClusterError(f"with the fields that the job has from other tools: {e}") from None
     try:
-        found = differences(stored(before), new, _completed(before))
+        old = stored(before)
+        found = differences(old, new, _completed(before))
     except JobFileError as e:  # the file mends it
         return [Change("spec", "invalid", "valid", f"mends {e}")]
     if refused := explain_refusals(found):
         raise ClusterError(one_line(refused))
     if _completed(before):
         try:  # the server would notice it only after all sites have approved the job again
-            require_same_protections(stored(before).spec, new.spec)
+            require_same_protections(old.spec, new.spec)
         except JobFailed as e:
             raise ClusterError(f"{e.reason}: {e.message}") from None
     return [change for change in found if change.field != "spec.suspend"]

@@ -17,8 +17,10 @@ def select_study(entries: Sequence[Entry], search: str, known: Iterable[str] = (
     subjects = {*known, *(subject for each in named for subject in _list_subjects(each))}
 
     # Each step of a study has an approval with its own ID, and the ID of any step stands for all.
-    for facts in (each.facts for each in named if each.facts.get("study") == search and "title" in each.facts):
-        subjects |= find_jobs(decisions, str(facts["title"]), str(facts.get("namespace")))
+    of_step = [each.facts for each in named if each.facts.get("study") == search and "title" in each.facts]
+    studies = {(str(facts["title"]), str(facts.get("namespace"))) for facts in of_step}
+    for title, team in studies:
+        subjects |= find_jobs(decisions, title, team)
 
     # The entry of an approval may lack the ethics reference, but has the digest of the job that was reviewed.
     digests = {str(each.facts["digest"]) for each in named if "digest" in each.facts}
