@@ -96,6 +96,7 @@ def test_only_the_final_evaluation_of_a_classifier_is_pooled_and_only_on_request
 
 def test_dice_is_the_mean_of_the_classes_also_if_a_site_lacks_one(load_script, monkeypatch):
     import torch
+    from monai.data import MetaTensor
     from monai.metrics import DiceMetric
 
     script = load_script("monai")
@@ -103,21 +104,20 @@ def test_dice_is_the_mean_of_the_classes_also_if_a_site_lacks_one(load_script, m
     monkeypatch.setattr(data, "LABELS", [0, 1, 4])
     script["main"].__globals__["CLASSES"] = 3
     torch.manual_seed(0)
-    cases = {
-        site: [
-            {"image": torch.randn(1, 24, 24, 24), "label": torch.randint(classes, (1, 24, 24, 24))}
-            for _ in range(count)
-        ]
-        for site, classes, count in (("a", 3, 1), ("b", 2, 3))
-    }
+
+    def draw_case(classes):
+        truth = MetaTensor(torch.randint(classes, (24, 24, 24)))
+        return {"image": torch.randn(1, 24, 24, 24), "truth": truth, "affine": truth.affine}
+
+    cases = {site: [draw_case(classes) for _ in range(count)] for site, classes, count in (("a", 3, 1), ("b", 2, 3))}
     monkeypatch.setattr(data, "load", lambda: ([], cases[fedjob.get_site_name()]))
     model = script["new_model"]().eval()
     result = testing.run(FedAvg(rounds=0), model.state_dict(), dict.fromkeys(cases, testing.Script(script["main"])))
 
-    dice = DiceMetric(include_background=False, reduction="mean_batch", num_classes=3)
+    dice = DiceMetric(include_background=False, reduction="mean_batch", num_classes=3, ignore_empty=False)
     for case in cases["a"] + cases["b"]:
-        dice(model(case["image"][None]).argmax(dim=1, keepdim=True), case["label"][None])
+        dice(model(case["image"][None]).argmax(dim=1, keepdim=True), case["truth"][None, None])
     by_class = dice.aggregate().tolist()
     [record] = result.history
     assert record.metrics == pytest.approx({"dice": np.mean(by_class), "dice_1": by_class[0], "dice_4": by_class[1]})
-    assert "dice" not in record.sites["b"].metrics
+    assert record.sites["b"].metrics["dice_4"] == 0  # the model finds a class that the site lacks
