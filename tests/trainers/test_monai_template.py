@@ -6,7 +6,6 @@ import importlib
 import json
 import runpy
 import shutil
-import sys
 from pathlib import Path
 
 import nibabel as nib
@@ -209,8 +208,14 @@ def test_a_wrong_folder_is_explained(data, tmp_path, change, message):
         data.load()
 
 
-def test_dice_is_that_of_the_scans_grid_and_counts_false_findings(data, tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "data", data)
+def test_training_alone_rejects_labels_that_were_never_drawn(data, tmp_path):
+    data.LABELS = [0, 1, 2]
+    save(tmp_path, "c.nii", label=volume(value=0))
+    with pytest.raises(ValueError, match="such as that of c, are all background"):
+        data.load()
+
+
+def test_dice_is_that_of_the_scans_grid_and_counts_false_findings(data, tmp_path):
     script = runpy.run_path(Path(data.__file__).with_name("train.py"))
     fine = {"spacing": (1, 0.5, 2), "axes": "LPS"}
     save(tmp_path, "organ.nii", volume(value=900, **fine), volume(**fine))

@@ -6,11 +6,11 @@ It reads and checks every case. The job names the columns, and says how far the 
 import data
 import nibabel as nib
 import numpy as np
+import scans
 
 import fedjob
 
 AIR = -1024  # in Hounsfield units; scanners pad with lower values
-MOST_EMPTY = 0.25  # share of a site's labels without any of several classes; more were probably never drawn
 DIRECTIONS = ("right", "anterior", "superior")
 DARK_VOXELS = "dark voxels, intensity"
 OF_FIRST_CLASS = ("first class, intensity", "first class, diameter (mm)")
@@ -106,12 +106,7 @@ def relate(first, last, spacing):
 
 def check_site(described):
     """Raise ValueError for the mistakes that a mean over the site's cases would hide. described: the row of each case."""
-    if not any(row["is labelled"] for row in described.values()):
-        raise ValueError("all labels of this site are background; check them")
-    empty = [case.name for case, row in described.items() if not row["is labelled"]]
-    if len(data.LABELS) > 2 and len(empty) > MOST_EMPTY * len(described):
-        fix = "draw them or remove those cases; if these patients have none of the classes, raise MOST_EMPTY in compare.py"
-        raise ValueError(f"many labels of this site, such as that of {empty[0]}, are all background; {fix}")
+    scans.check_drawn({case.name: row["is labelled"] for case, row in described.items()}, data.LABELS)
     shifted = [case.name for case, row in described.items() if row["lacks offset"]]
     if 0 < len(shifted) < len(described):
         raise ValueError(f"{shifted[0]} is not in Hounsfield units, unlike other cases; add its offset of -1024")
@@ -126,9 +121,13 @@ def select_comparable(column, min_count):
     if np.nanmax(squares) > (0.98 - 1 / count) * np.nansum(squares):  # one scan would determine the variance
         values[np.nanargmax(squares)] = np.nan
 
-    # A mean needs minCount values besides the most frequent one. A class that is rarer here is not compared.
-    distinct, counts = np.unique(values[np.isfinite(values)], return_counts=True)
-    return [] if len(distinct) > 1 and counts.sum() - counts.max() < min_count else values
+    # A mean needs minCount values besides the most frequent one. A class that is rarer here is not compared: with
+    # fewer than minCount values, the site suppresses the column.
+    present = np.flatnonzero(np.isfinite(values))
+    distinct, counts = np.unique(values[present], return_counts=True)
+    if len(distinct) > 1 and counts.sum() - counts.max() < min_count:
+        values[present[min_count - 1 :]] = np.nan
+    return values
 
 
 def main():

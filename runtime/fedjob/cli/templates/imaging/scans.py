@@ -31,6 +31,7 @@ PATIENT_PATTERNS = (
     r"(BraTS-\w+-\d{5})-\d{3}",  # BraTS-GLI-00002-001
     r"(.*?\d.*?)[-_](?:(?:frame|phase|scan|ses|session|time|timepoint|tp|visit)[-_]?\d|(?:ED|ES|pre|post)$)",
 )
+MOST_EMPTY = 0.25  # share of a site's labels without any of several classes; more were probably never drawn
 
 
 class Case(NamedTuple):
@@ -66,6 +67,18 @@ def split(cases):
     test = site_data.hold_out(patients)
     print(f"{len(cases)} cases of {len(set(patients))} patients, of which {test.sum()} cases are for testing")
     return list(compress(cases, ~test)), list(compress(cases, test))
+
+
+def check_drawn(is_labelled, labels):
+    """Raise ValueError if a site's labels were probably never drawn. is_labelled: by case, whether it has any class."""
+    empty = [name for name, has_class in is_labelled.items() if not has_class]
+    if len(empty) == len(is_labelled):
+        raise ValueError("all labels of this site are background; check them")
+    if len(labels) > 2 and len(empty) > MOST_EMPTY * len(is_labelled):
+        fix = (
+            "draw them or remove those cases; if these patients have none of the classes, raise MOST_EMPTY in scans.py"
+        )
+        raise ValueError(f"many labels of this site, such as that of {empty[0]}, are all background; {fix}")
 
 
 def find_patient(name):

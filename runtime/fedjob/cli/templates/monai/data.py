@@ -28,10 +28,11 @@ def load():
     that of both, and "truth" is the label on the scan's own grid.
     """
     train, test = ([prepare(case) for case in part] for part in scans.split(find_cases()))
-    for case in train:
-        del case["truth"]  # only the scores need it
     if not any(case["label"].any() for case in train + test):
         raise ValueError(f"all labels of this site are background at {SPACING} mm; check them, and SPACING in data.py")
+    scans.check_drawn({case["name"]: case["truth"].any() for case in train + test}, LABELS)
+    for case in train:
+        del case["truth"]  # only the scores need it
     return train, test
 
 
@@ -53,7 +54,7 @@ def prepare(case):
     channels = [normalize(channel, modality) for channel, modality in zip(image, MODALITIES, strict=True)]
     truth = MetaTensor(scan.classes.astype(np.uint8), affine=scan.affine)
     label = label.as_tensor().to(torch.uint8)
-    return {"image": torch.stack(channels), "label": label, "affine": image.affine, "truth": truth}
+    return {"image": torch.stack(channels), "label": label, "affine": image.affine, "truth": truth, "name": case.name}
 
 
 def restore(logits, case):
