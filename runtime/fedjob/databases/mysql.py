@@ -11,6 +11,7 @@ from pymysql.constants import FIELD_TYPE, FLAG
 
 from ..api.snapshot_orders import Fault
 from .dialect import CONNECT_SECONDS, Kind, Result, SnapshotError, fetch_chunks
+from .subtracted_dates import SubtractedDates
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -74,7 +75,7 @@ def run(connection: Any, query: str, timeout_seconds: int) -> Result:
     cursor = connection.cursor(_Stream)
     cursor.execute(statement)
     columns = [(field.name, _choose_kind(field)) for field in cursor.fields]
-    return Result(columns, _read_all(connection, cursor))
+    return Result(columns, _read_all(connection, cursor, columns))
 
 
 class _Stream(cursors.SSCursor):  # type: ignore[misc]
@@ -117,8 +118,17 @@ def _choose_kind(field: Any) -> Kind:
     return _KINDS.get(field.type_code, Kind.TEXT)
 
 
-def _read_all(connection: Any, cursor: Any) -> Iterator[Sequence[Sequence[Any]]]:
-    yield from fetch_chunks(cursor)
+def _read_all(connection: Any, cursor: Any, columns: Sequence[tuple[str, Kind]]) -> Iterator[Sequence[Sequence[Any]]]:
+    subtracted = SubtractedDates(position for position, (_, kind) in enumerate(columns) if kind is Kind.INTEGER)
+    for chunk in fetch_chunks(cursor):
+        subtracted.add(chunk)
+        yield chunk
+    if (position := subtracted.find()) is not None:
+        name, _ = columns[position]
+        why = (
+            f'column "{name}" subtracts dates as if they were numbers; use DATEDIFF(a, b) in the query instead of a - b'
+        )
+        raise SnapshotError(Fault.UNFIT_COLUMN, why)
     for _, code, message in connection.show_warnings():
         if int(code) in _INCOMPLETE:
             why = message.decode(errors="replace")

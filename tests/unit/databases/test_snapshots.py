@@ -58,6 +58,21 @@ def read_stored(database, folder, query):
     return pq.read_table(folder / SNAPSHOT_FILE).to_pydict()
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("database", ["mariadb"], indirect=True)
+@pytest.mark.parametrize("kind", ["DATE", "DATETIME"])
+def test_dates_that_are_subtracted_as_numbers_are_rejected(database, tmp_path, kind):
+    start, end = (
+        f"CAST(DATE '2020-01-01' + INTERVAL {days} DAY AS {kind})" for days in ("i * 7", "i * i % 911 + i * 7")
+    )
+    stays = f"FROM ({NUMBERS.format(100)}) stay"
+    assert 'column "days" subtracts dates' in str(
+        fail(database, tmp_path, f"SELECT i, {end} - {start} AS days {stays}")
+    )
+    others = f"DATEDIFF({end}, {start}) AS days, {start} + 0 AS day, i - 50 AS centred, i % 61 + 9970 AS code"
+    assert take(database, tmp_path, f"SELECT {others} {stays}").rows == 100
+
+
 def test_dates_decimals_missing_values_and_text_arrive_unchanged(database, tmp_path):
     database.execute(
         "CREATE TABLE visit (id BIGINT, day DATE, dose DECIMAL(14, 4), ratio DOUBLE PRECISION, note VARCHAR(40))",
