@@ -6,7 +6,7 @@ the column with the most distinct values. If ties in it were chance, most tied r
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -24,15 +24,43 @@ _COARSE_VALUES: Final = 10
 _MOST_AGREEING: Final = 0.15  # share of the neighbours
 
 
-def find_repeated_rows(table: Any) -> list[Defect]:
-    """Return the defect `RepeatedRows` if the table has it. The message has no value and no count."""
+def find_repeated_rows(table: Any, used: Collection[str] = ()) -> list[Defect]:
+    """Return the defect `RepeatedRows` if the table has it. The message has no value and no count.
+
+    used: the columns that the job reads. They are also examined alone, since a join can add a column that varies.
+    """
     try:
-        codes = _sample_by_key(list(columns.by_name(table, "the table").values()))
-    except ValueError, TypeError, IndexError:  # no table of rows; reading the job's columns names what is wrong
+        named = columns.by_name(table, "the table")
+    except ValueError, TypeError:  # no table; reading the job's columns names what is wrong
         return []
-    if codes is None or not _has_repeated_patients(codes):
-        return []
-    return [Defect("RepeatedRows", "the table has rows that repeat in all columns, more often than chance explains")]
+    plain = {name: column for name, column in named.items() if _is_plain(column)}
+    rows = max(map(len, plain.values()), default=0)
+    whole = {name: column for name, column in plain.items() if len(column) == rows}
+
+    selections = {"all columns": list(whole.values())}
+    if not whole.keys() <= set(used):
+        selections["all columns of the job"] = [column for name, column in whole.items() if name in used]
+    for what, selected in selections.items():
+        codes = _sample_by_key(selected)
+        if codes is not None and _has_repeated_patients(codes):
+            return [
+                Defect("RepeatedRows", f"the table has rows that repeat in {what}, more often than chance explains")
+            ]
+    return []
+
+
+def _is_plain(column: Any) -> bool:
+    """Return whether a column has one simple value in each row, as far as a sample shows."""
+    try:
+        _rank(column, _probe(len(column)))
+    except ValueError, TypeError, IndexError:
+        return False
+    return True
+
+
+def _probe(rows: int) -> Block:
+    probed: Block = np.unique(np.linspace(0, rows - 1, _PROBED_ROWS).astype(np.int64))
+    return probed
 
 
 def _sample_by_key(table: Sequence[Any]) -> Block | None:
@@ -40,17 +68,16 @@ def _sample_by_key(table: Sequence[Any]) -> Block | None:
 
     Returns None if the key proves that too few rows repeat, or if no value of it is rare.
     """
-    rows = len(table[0])
-    if rows < 2 * _FEWEST_REPEATED or any(len(column) != rows for column in table):
+    if len(table) < 2 or len(table[0]) < 2 * _FEWEST_REPEATED:
         return None
-    probed = np.unique(np.linspace(0, rows - 1, _PROBED_ROWS).astype(np.int64))
+    probed = _probe(len(table[0]))
     variety = [_rank(column, probed).max() for column in table]
     key, *others = (table[at] for at in np.argsort(variety, kind="stable")[::-1])
 
     values = np.asarray(key)
     if values.dtype == object:
-        wanted = set(values[probed].tolist())
-        selected = np.flatnonzero([value in wanted for value in values.tolist()])
+        wanted = set(map(str, values[probed].tolist()))
+        selected = np.flatnonzero([str(value) in wanted for value in values.tolist()])
     else:
         selected = np.flatnonzero(np.isin(values, values[probed]))
     key_ranks = _rank(values, selected)

@@ -50,6 +50,15 @@ def test_repeated_patients_are_found(table):
     assert [each.reason for each in find_repeated_rows(table)] == ["RepeatedRows"]
 
 
+@pytest.mark.parametrize("further", ["visit", "image", "shorter"])
+def test_another_column_does_not_hide_repeated_patients(further):
+    table = join_to_visits(draw_cohort(480)).to_dict("list")
+    used = list(table)
+    rows = len(table["age"])
+    table[further] = {"visit": np.arange(rows), "image": np.zeros((rows, 2)), "shorter": []}[further]
+    assert [each.reason for each in find_repeated_rows(table, used)] == ["RepeatedRows"]
+
+
 def draw_natural_tables(rows, seed):
     table = draw_cohort(rows, seed)
     random = np.random.default_rng(seed)

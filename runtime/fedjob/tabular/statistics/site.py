@@ -28,7 +28,8 @@ def take_part(client: Client, columns: Any, min_count: int) -> None:
     """See `fedjob.send_statistics`."""
     config = client.config
     options = _read_options(config.workflow)
-    for defect in find_repeated_rows(columns):
+    used = [each.name for each in (*options.features, options.group_by) if each is not None]
+    for defect in find_repeated_rows(columns, used):
         client.report_defect(defect)
     if options.is_pooled or config.masking:
         serve(client, TASK_KINDS, lambda: Contributor(config, client.keyring, columns, min_count))

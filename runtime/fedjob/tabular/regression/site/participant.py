@@ -47,7 +47,7 @@ def take_part(client: Client, table: Any, make_terms: MakeTerms | None) -> None:
     def create() -> Participant:
         try:
             design = read_design(table, make_terms, options)
-            for defect in (*design.defects, *find_repeated_rows(table)):
+            for defect in (*design.defects, *find_repeated_rows(table, options.columns)):
                 client.report_defect(defect)
             return Participant(config, client.keyring, design)
         except ValueError as e:
