@@ -90,7 +90,10 @@ def test_sites_that_change_in_an_open_round_give_the_bytes_of_a_change_between_r
     run = with_sites(failed(job_of(new_job, kind)), "bcd").run("--resume")
     assert run.model == with_sites(between, "bcd").run("--resume").model
     assert [record.contributors for record in run.history][1:4] == [tuple("abc"), tuple("bcd"), tuple("bcd")]
-    assert "of a, since removed; every remaining site contributed whenever it was selected" in run.status["message"]
+    assert (
+        "a left the job, but contributed to earlier rounds; every remaining site contributed whenever it was selected"
+        in run.status["message"]
+    )
     assert {site["name"]: site["rounds"]["answered"] for site in run.status["sites"]} == {"b": 4, "c": 4, "d": 2}
 
 

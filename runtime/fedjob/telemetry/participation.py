@@ -46,7 +46,7 @@ def summary(completed: int, total: int, sites: Mapping[str, Participation], form
     """
     rounds = f"{completed:,} of {plural(total, 'round')}"
     if former:
-        rounds += f"; the result includes earlier rounds of {names_text(sorted(former), _MOST_NAMED)}, since removed"
+        rounds += f"; {names_text(sorted(former), _MOST_NAMED)} left the job, but contributed to earlier rounds"
     every_site = "every remaining site" if former else "every site"
     if all(part.answered == part.asked == completed for part in sites.values()):
         return f"{rounds}; {every_site} contributed to every round"

@@ -95,7 +95,7 @@ def test_the_summary_names_a_site_that_was_removed(attempt, monkeypatch):
     attempt(1, PLAIN)
     attempt(2, PLAIN, sites="abc")
     assert results[-1].message == (
-        "2 of 2 rounds; the result includes earlier rounds of d, since removed; every remaining site contributed to "
+        "2 of 2 rounds; d left the job, but contributed to earlier rounds; every remaining site contributed to "
         "every round"
     )
 

@@ -197,7 +197,8 @@ def _site_remedies(sites: Sequence[SiteView]) -> list[Text]:
 
 
 def _obstacle(obstacle: Obstacle, style: str) -> Text:
-    text = Text.assemble((obstacle.kind, "bold"), ": ", (obstacle.reason, style))
+    subject = obstacle.kind.removesuffix("Reached")  # "QuorumReached" would read as the opposite of the obstacle
+    text = Text.assemble((subject, "bold"), ": ", (obstacle.reason, style))
     if obstacle.message:
         text.append(f": {obstacle.message}")
     if obstacle.remedy:

@@ -189,10 +189,17 @@ def _tiles(outcome: Outcome) -> list[Tile]:
     tiles = [Tile(name, metric_text(outcome.metrics[name]), _remark(outcome, name)) for name in names[:_METRIC_TILES]]
     if outcome.only_evaluates:
         return [*(tiles or _external_tiles(outcome)), Tile("Sites", str(len(outcome.status.sites)))]
-    absent = sum(not site.contributed for site in outcome.sites)
     tiles.append(Tile("Rounds", f"{len(outcome.rounds)} of {outcome.total_rounds}"))
-    tiles.append(Tile("Sites", str(len(outcome.sites)), f"{absent} never contributed" if absent else "all contributed"))
+    tiles.append(Tile("Sites", str(len(outcome.sites)), _describe_contributors(outcome)))
     return tiles
+
+
+def _describe_contributors(outcome: Outcome) -> str:
+    absent = sum(not site.contributed for site in outcome.sites)
+    remark = f"{absent} never contributed" if absent else "all contributed"
+    contributors = {name for record in outcome.rounds for name in record.contributors}
+    removed = contributors - {site.status.name for site in outcome.sites}
+    return f"{remark}; {len(removed)} more left the job" if removed else remark
 
 
 def _external_tiles(outcome: Outcome) -> list[Tile]:
