@@ -2119,6 +2119,7 @@ spec:
                       - SiteStateLost
                       - ExamplesNotStated
                       - MetricNotReported
+                      - TrainingRowsScored
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance

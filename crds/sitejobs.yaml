@@ -1309,6 +1309,7 @@ spec:
                       - SiteStateLost
                       - ExamplesNotStated
                       - MetricNotReported
+                      - TrainingRowsScored
                       - TensorsNotExchanged
                       - InputsDiffer
                       - NegativeVariance

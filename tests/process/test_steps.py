@@ -89,6 +89,10 @@ def test_a_later_job_finds_the_model_and_the_inputs_of_a_study(folder):
     run = fedjob.run(stepped_study.write(folder / "validation.yaml", [job]), runs=folder / "runs")
     assert run.metrics["error"] == pytest.approx(0, abs=1e-9)
 
+    seen = job | {"spec": job["spec"] | {"sites": [{"name": SITES[0]}]}}
+    with pytest.raises(ConfigError, match=f"trained its model on the rows of {SITES[0]}"):
+        fedjob.run(stepped_study.write(folder / "validation.yaml", [seen]), runs=folder / "runs")
+
     job["spec"]["inputs"][0]["fromJob"] = "missing"
     with pytest.raises(ConfigError, match=r"spec.inputs: missing: .* has no run of this job"):
         fedjob.run(stepped_study.write(folder / "validation.yaml", [job]), runs=folder / "runs")

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..api.earlier_training import explain_seen_rows
 from ..api.v1alpha1.inputs import AssignedInput, Input
 from ..base.files import atomic_writer, exists, list_matches
 from ..errors import ConfigError
@@ -82,6 +83,9 @@ def provide_initial_model(run: Run, job: str, digest: str | None) -> Path:
         raise ConfigError(f"{field}: {earlier} has no global model; name a job that trains one")
     if digest not in (None, final_digest):
         raise ConfigError(f"{field}: {earlier} has a model with digest {final_digest}, expected {digest}")
+    earlier_spec = load_stored(earlier.directory / run_folder.JOB_FILE).spec
+    if why := explain_seen_rows(run.job.spec, earlier_spec.model_dump(by_alias=True)):
+        raise ConfigError(f"{field}: {earlier} {why}")
     source = initial_file.checked(earlier.directory / MODEL_FILE, final_digest, copy.parent)
     log.warning("model   from %s", earlier)
     with source.open("rb") as model, atomic_writer(copy) as target:

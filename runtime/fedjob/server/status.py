@@ -231,7 +231,7 @@ def status(progress: JobProgress, coordinator: Coordinator) -> Status:
         external_pooled=_shorten_external(progress.external_pooled, progress.state),
         warnings=warnings,
         warnings_left_out=warnings_left_out,
-        accepted={str(entry): entry.kind.meaning for entry in coordinator.limits.accept},
+        accepted={str(entry): entry.describe_effect() for entry in coordinator.limits.accept},
         privacy=_privacy(progress, warnings, warnings_left_out),
         privacy_changes=progress.privacy_changes,
         kept=progress.own_weights.kind,

@@ -10,6 +10,7 @@ import re
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from fedjob.api.earlier_training import explain_seen_rows
 from fedjob.api.v1alpha1.adoption import job_uid
 from fedjob.api.v1alpha1.fields import byte_count
 from fedjob.api.v1alpha1.workflows import traits_of
@@ -207,6 +208,8 @@ def _explain_model(of: ServerContext, seen: Observed, source: Raw, known: Initia
         return "trains each site by itself and has no global model; name a federated job"
     if not _publishes(workflow):
         return "leaves its model at the sites (publish: false); get the file from a site, and use model.initial.path"
+    if why := explain_seen_rows(of.job.spec, source["spec"]):
+        return why
     if seen.circular:
         return "waits for the model of this job; give one of them another initial model"
     if (failed := condition(source, "Failed"))[0] == TRUE:

@@ -53,6 +53,10 @@ KINDS: Final[Mapping[str, DefectKind]] = {
         "No site reports the metric that spec.workflow.stopWhen or spec.model.best names.",
         "Correct the name, or report the metric from a site whose policy lets metrics leave.",
     ),
+    "TrainingRowsScored": DefectKind(
+        "A site validates a model on rows that trained it, which makes the scores too good.",
+        "Validate at other sites, or name the site's new rows with another data or dataVersion.",
+    ),
     # Model exchange
     "TensorsNotExchanged": DefectKind(
         "Training changes tensors that are not part of the global model.",
@@ -171,6 +175,11 @@ class Acceptance(Part):
     def applies_at(self, site: str) -> bool:
         """Return whether this acceptance concerns a site. "" stands for the job as a whole."""
         return self.site in (None, site)
+
+    def describe_effect(self) -> str:
+        """Return a sentence on what this permits. It does not imply that the defect has occurred."""
+        meaning = self.kind.meaning
+        return f"The job continues even if {meaning[0].lower()}{meaning[1:]}"
 
     def __str__(self) -> str:
         """Return the reason with its scope, such as "SitesDiffer (site c, column creatinine)"."""

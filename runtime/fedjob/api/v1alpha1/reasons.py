@@ -661,7 +661,8 @@ SITE_JOB_CONDITIONS: Final[Mapping[str, Condition]] = {
             ),
             "Denied": Reason(
                 "An administrator of the site denied the job.",
-                "To lift the denial, they can run `fedjob approve JOB` at the site, or `fedjob-site approve JOB` on its machine.",
+                "To lift the denial, they can run `fedjob approve JOB` at the site, or `fedjob-site approve JOB` on its "
+                "machine. To continue without the site, suspend the job, remove the site, and submit it with --resume.",
             ),
             "SiteSuspended": Reason(
                 "The site is suspended.",

@@ -17,6 +17,7 @@ from fedjob_operator.names import COPY, FEDERATED_JOB, SERVER, VOLUME_CLAIM
 DIGEST, OTHER = "a" * 64, "b" * 64
 FILE = {"initial": {"path": "start.safetensors", "digest": DIGEST}}
 FROM_FIRST = {"initial": {"fromJob": "first"}}
+SEEN_ROWS = {"reason": "TrainingRowsScored", "site": "a"}
 
 
 def raw(world: Any, key: Any) -> Any:
@@ -190,6 +191,24 @@ def test_a_job_that_gives_no_model_is_refused_by_name(world: Any, spec: Any, why
     world.settle()
     assert said(world, second, "Accepted").startswith("InitialJobUnusable: spec.model.initial.fromJob: first ")
     assert why in said(world, second, "Accepted")
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_rejected"),
+    [
+        ({"workflow": {"rounds": 0}, "sites": [{"name": "a", "data": "scans"}]}, True),
+        ({"sites": [{"name": "a", "data": "scans", "evaluateOnly": True}, {"name": "b"}]}, True),
+        ({"sites": [{"name": "a", "data": "scans"}, {"name": "b", "evaluateOnly": True}]}, False),
+        ({"workflow": {"rounds": 0}, "sites": [{"name": "a", "data": "scans", "dataVersion": "2027"}]}, False),
+        ({"workflow": {"rounds": 0}, "sites": [{"name": "a", "data": "scans"}], "accept": [SEEN_ROWS]}, False),
+    ],
+)
+def test_rows_that_trained_a_model_do_not_validate_it(world, changes, is_rejected):
+    world.submit("first", sites=[{"name": "a", "data": "scans"}, {"name": "b", "evaluateOnly": True}])
+    second = world.submit("second", model=FROM_FIRST, **changes)
+    world.settle()
+    assert ("first trained its model on the rows of a" in said(world, second, "Accepted")) == is_rejected
+    assert world.condition(second, "Accepted")[0] == str(not is_rejected)
 
 
 @pytest.mark.parametrize(
