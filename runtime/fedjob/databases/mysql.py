@@ -11,7 +11,7 @@ from pymysql.constants import FIELD_TYPE, FLAG
 
 from ..api.snapshot_orders import Fault
 from .dialect import CONNECT_SECONDS, Kind, Result, SnapshotError, fetch_chunks
-from .subtracted_dates import SubtractedDates
+from .subtracted_dates import find_operands, reject_dates
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -33,6 +33,10 @@ _PASSING: Final = (1040, 1053, 1205, 1213, 1927, 2006, 2013)
 _INCOMPLETE: Final = (1260, 1301, 1931)  # the server only warns when it cuts a text or a result short
 _TERMINATOR: Final = re.compile(r";(?:\s|(?:--\s|#)[^\n]*+|/\*(?:[^*]|\*(?!/))*+\*/)*+\Z")
 _GRANTS_FILES: Final = re.compile(r"GRANT .*\b(FILE|ALL PRIVILEGES)\b.* ON \*\.\* TO ")
+_DATE_COLUMNS: Final = """
+    SELECT LOWER(column_name) FROM information_schema.columns WHERE table_schema = DATABASE()
+    GROUP BY 1 HAVING MIN(data_type IN ('date', 'datetime', 'timestamp'))
+"""
 _MOST: Final = 2**32 - 1
 
 
@@ -69,13 +73,17 @@ def run(connection: Any, query: str, timeout_seconds: int) -> Result:
         cursor.execute("SET SESSION TRANSACTION READ ONLY")
         cursor.execute("START TRANSACTION READ ONLY")
         statement = _require_select(cursor, query)
+        if operands := find_operands(query):
+            cursor.execute(_DATE_COLUMNS)
+            dates = operands & {name for (name,) in cursor.fetchall()}
+            reject_dates(dates, "DATEDIFF(a, b) or a - INTERVAL 30 DAY")
 
     connection.decoders = {}
     connection.use_unicode = False
     cursor = connection.cursor(_Stream)
     cursor.execute(statement)
     columns = [(field.name, _choose_kind(field)) for field in cursor.fields]
-    return Result(columns, _read_all(connection, cursor, columns))
+    return Result(columns, _read_all(connection, cursor))
 
 
 class _Stream(cursors.SSCursor):  # type: ignore[misc]
@@ -118,17 +126,8 @@ def _choose_kind(field: Any) -> Kind:
     return _KINDS.get(field.type_code, Kind.TEXT)
 
 
-def _read_all(connection: Any, cursor: Any, columns: Sequence[tuple[str, Kind]]) -> Iterator[Sequence[Sequence[Any]]]:
-    subtracted = SubtractedDates(position for position, (_, kind) in enumerate(columns) if kind is Kind.INTEGER)
-    for chunk in fetch_chunks(cursor):
-        subtracted.add(chunk)
-        yield chunk
-    if (position := subtracted.find()) is not None:
-        name, _ = columns[position]
-        why = (
-            f'column "{name}" subtracts dates as if they were numbers; use DATEDIFF(a, b) in the query instead of a - b'
-        )
-        raise SnapshotError(Fault.UNFIT_COLUMN, why)
+def _read_all(connection: Any, cursor: Any) -> Iterator[Sequence[Sequence[Any]]]:
+    yield from fetch_chunks(cursor)
     for _, code, message in connection.show_warnings():
         if int(code) in _INCOMPLETE:
             why = message.decode(errors="replace")

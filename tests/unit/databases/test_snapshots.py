@@ -58,19 +58,24 @@ def read_stored(database, folder, query):
     return pq.read_table(folder / SNAPSHOT_FILE).to_pydict()
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("database", ["mariadb"], indirect=True)
-@pytest.mark.parametrize("kind", ["DATE", "DATETIME"])
-def test_dates_that_are_subtracted_as_numbers_are_rejected(database, tmp_path, kind):
-    start, end = (
-        f"CAST(DATE '2020-01-01' + INTERVAL {days} DAY AS {kind})" for days in ("i * 7", "i * i % 911 + i * 7")
+def test_dates_are_subtracted_correctly_or_not_at_all(database, tmp_path):
+    database.execute(
+        "CREATE TABLE stay (days INTEGER, admitted DATE, Discharged DATE)",
+        "INSERT INTO stay VALUES (9, '2019-12-28', '2020-01-06')",
     )
-    stays = f"FROM ({NUMBERS.format(100)}) stay"
-    assert 'column "days" subtracts dates' in str(
-        fail(database, tmp_path, f"SELECT i, {end} - {start} AS days {stays}")
+    if database.kind != "postgresql":
+        for wrong in "discharged - admitted", "(COALESCE(discharged, admitted)-s.admitted) / 30.44", "DISCHARGED - 7":
+            assert "minus sign beside the date" in str(fail(database, tmp_path, f"SELECT {wrong} AS x FROM stay s"))
+    difference, earlier = {
+        "postgresql": ("discharged - admitted", "admitted - INTERVAL '1' DAY"),
+        "mariadb": ("DATEDIFF(discharged, admitted)", "admitted - INTERVAL 1 DAY"),
+        "sqlite": ("julianday(discharged) - julianday(admitted)", "date(admitted, '-1 day')"),
+    }[database.kind]
+    query = (
+        f"SELECT {difference} - days AS x, 're-admitted' AS y FROM stay -- not re-admitted\nWHERE {earlier} < admitted"
     )
-    others = f"DATEDIFF({end}, {start}) AS days, {start} + 0 AS day, i - 50 AS centred, i % 61 + 9970 AS code"
-    assert take(database, tmp_path, f"SELECT {others} {stays}").rows == 100
+    take(database, tmp_path, query)
+    assert fedjob.read_table(tmp_path / SNAPSHOT_FILE).to_dict("list") == {"x": [0], "y": ["re-admitted"]}
 
 
 def test_dates_decimals_missing_values_and_text_arrive_unchanged(database, tmp_path):
