@@ -6,7 +6,7 @@ the column with the most distinct values. If ties in it were chance, most tied r
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -19,6 +19,7 @@ _PROBED_ROWS: Final = 2000
 _MOST_ROWS: Final = 200_000  # with the probed values of the key; beyond that, no value is rare
 _FEWEST_REPEATED: Final = 10
 _SMALLEST_SHARE: Final = 0.01  # of the patients; fewer repetitions change no result
+_MOST_IDS: Final = 8
 _FEWEST_TIES: Final = 3
 _COARSE_VALUES: Final = 10
 _MOST_AGREEING: Final = 0.15  # share of the neighbours
@@ -27,7 +28,7 @@ _MOST_AGREEING: Final = 0.15  # share of the neighbours
 def find_repeated_rows(table: Any, used: Collection[str] = ()) -> list[Defect]:
     """Return the defect `RepeatedRows` if the table has it. The message has no value and no count.
 
-    used: the columns that the job reads. They are also examined alone, since a join can add a column that varies.
+    used: the columns that the job reads. Repetitions count in these even if a join has added a column that varies.
     """
     try:
         named = columns.by_name(table, "the table")
@@ -37,16 +38,32 @@ def find_repeated_rows(table: Any, used: Collection[str] = ()) -> list[Defect]:
     rows = max(map(len, plain.values()), default=0)
     whole = {name: column for name, column in plain.items() if len(column) == rows}
 
-    selections = {"all columns": list(whole.values())}
-    if not whole.keys() <= set(used):
-        selections["all columns of the job"] = [column for name, column in whole.items() if name in used]
-    for what, selected in selections.items():
+    for selected in (list(whole.values()), *_pair_with_ids(whole, used)):
         codes = _sample_by_key(selected)
         if codes is not None and _has_repeated_patients(codes):
-            return [
-                Defect("RepeatedRows", f"the table has rows that repeat in {what}, more often than chance explains")
-            ]
+            return [Defect("RepeatedRows", "the table has rows that repeat more often than chance explains")]
     return []
+
+
+def _pair_with_ids(table: Mapping[str, Any], used: Collection[str]) -> Iterator[list[Any]]:
+    """Yield the job's columns together with each other column that could be the patient's ID.
+
+    The job's columns alone prove nothing: different patients can share the values of their area or their day.
+    """
+    own = [column for name, column in table.items() if name in used]
+    if not own:
+        return
+    probed = _probe(len(own[0]))
+    variety = {name: _rank(column, probed).max() for name, column in table.items()}
+    most_used = max(variety[name] for name in table if name in used)
+    candidates = [name for name in table if variety[name] > most_used and not _has_fractions(table[name], probed)]
+    for name in sorted(candidates, key=lambda name: -variety[name])[:_MOST_IDS]:
+        yield [table[name], *own]
+
+
+def _has_fractions(column: Any, rows: Block) -> bool:
+    values = _take(column, rows)
+    return values.dtype.kind == "f" and bool((values > np.floor(values)).any())
 
 
 def _is_plain(column: Any) -> bool:
@@ -88,11 +105,15 @@ def _sample_by_key(table: Sequence[Any]) -> Block | None:
 
 def _rank(column: Any, rows: Block) -> Block:
     """Return the position of some rows' values among their distinct values."""
-    taken = np.asarray(column.take(rows) if hasattr(column, "take") else [column[at] for at in rows.tolist()])
+    taken = _take(column, rows)
     if taken.ndim != 1:
         raise ValueError("no column")
     ranks: Block = np.unique(taken.astype(str) if taken.dtype == object else taken, return_inverse=True)[1]
     return ranks
+
+
+def _take(column: Any, rows: Block) -> Block:
+    return np.asarray(column.take(rows) if hasattr(column, "take") else [column[at] for at in rows.tolist()])
 
 
 def _has_repeated_patients(codes: Block) -> bool:

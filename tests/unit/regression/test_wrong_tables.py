@@ -52,11 +52,19 @@ def test_repeated_patients_are_found(table):
 
 @pytest.mark.parametrize("further", ["visit", "image", "shorter"])
 def test_another_column_does_not_hide_repeated_patients(further):
-    table = join_to_visits(draw_cohort(480)).to_dict("list")
-    used = list(table)
+    table = join_to_visits(add_ids(draw_cohort(1500))).to_dict("list")
+    used = ["age", "days", "died"]
     rows = len(table["age"])
     table[further] = {"visit": np.arange(rows), "image": np.zeros((rows, 2)), "shorter": []}[further]
     assert [each.reason for each in find_repeated_rows(table, used)] == ["RepeatedRows"]
+
+
+def test_patients_with_their_own_ids_may_agree_in_all_columns_of_the_job():
+    random = np.random.default_rng(0)
+    height, weight = random.normal((170, 78), (9, 14), (1000, 2)).round().T
+    table = add_ids(pd.DataFrame({"height": height, "weight": weight, "bmi": weight / height**2}))
+    assert find_repeated_rows(table, ["height", "weight", "bmi"]) == []
+    assert find_repeated_rows(table, ["height", "weight"]) == []
 
 
 def draw_natural_tables(rows, seed):
@@ -87,7 +95,7 @@ def test_a_job_fails_on_repeated_patients_unless_it_accepts_them():
     assert run(tables, describe_model("Cox"), accept=[Acceptance(reason="RepeatedRows", site="b")])
 
     scripts = {site: testing.Script(lambda own=own: fedjob.send_statistics(own)) for site, own in tables.items()}
-    with pytest.raises(JobFailed, match="repeat in all columns"):
+    with pytest.raises(JobFailed, match="rows that repeat"):
         testing.run(Statistics(rounds=1, options={"features": [{"name": "age"}]}), None, scripts)
 
 
@@ -102,6 +110,27 @@ def test_a_column_with_values_for_only_one_outcome_fails_the_job(family, column,
     said = fail(tables, describe_model(family))
     assert said.startswith("MissingByOutcome: b: ")
     assert repr(column) in said
+
+
+def test_survivors_without_a_follow_up_time_fail_the_job_also_if_it_is_0_or_a_few_have_one():
+    for placeholder, step in (0, 10**6), (np.nan, 12):
+        tables = hospitals("Cox")
+        own = tables["b"]
+        own["months"] = own["months"].astype(float).where((own["y"] == 1) | (own.index % step == 1), placeholder)
+        assert fail(tables, describe_model("Cox")).startswith("MissingByOutcome: b: ")
+
+
+def test_counts_that_are_missing_instead_of_0_fail_the_job():
+    tables = hospitals("Poisson")
+    tables["b"]["y"] = np.random.default_rng(0).poisson(0.8, len(tables["b"]))
+    tables["b"]["y"] = tables["b"]["y"].where(tables["b"]["y"] > 0)
+    assert fail(tables, describe_model("Poisson")).startswith("MissingByOutcome: b: ")
+
+
+def test_whole_numbers_as_weights_need_a_choice_of_standard_errors():
+    tables = {site: own.assign(n=own.index % 3 + 1) for site, own in hospitals("Logistic").items()}
+    assert "set standardErrors to Model if they count" in fail(tables, describe_model("Logistic", weights="n"))
+    assert run(tables, describe_model("Logistic", weights="n", standardErrors="Model"))
 
 
 def test_values_that_are_often_missing_at_random_are_no_defect():

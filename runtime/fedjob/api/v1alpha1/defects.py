@@ -105,7 +105,7 @@ KINDS: Final[Mapping[str, DefectKind]] = {
     ),
     "MissingByOutcome": DefectKind(
         "A column has values only for one outcome, so a regression omits the patients with the other.",
-        "Give patients without an event the outcome 0, and a follow-up time that ends at their last contact. Omit a "
+        "Give patients without an event the outcome or count 0, and a follow-up time that ends at their last contact. Omit a "
         f"predictor that only one outcome has, {_REPEAT_EARLIER}.",
         subject="column",
     ),

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
 
-from ....api.defects import Defect
 from ....api.v1alpha1.workflows.regression import Predictor, RegressionOptions
 from ....tensors.tree import Block
 from ... import columns
 from .design import Design
+from .missing_by_outcome import find_missing_by_outcome
 from .terms import MakeTerms, compute_terms
 
 _LARGEST_OFFSET: Final = 50.0  # on a logarithmic scale
 _TIED: Final = 1e-10  # relative difference of two times
-_FEWEST_OMITTED: Final = 10  # rows of each outcome, so that chance explains no defect
-_STRAY_SHARE, _USUAL_SHARE = 0.05, 0.8  # of an outcome's rows that have a value
-_ONLY_EVENTS: Final = "{!r} has values only for patients with an event, so the others are left out"
-_NO_EVENTS: Final = "{!r} has values only for patients without an event, so the events are left out"
 _LIST_OUTCOMES: Final = "list its two values in spec.workflow.options.outcomeCategories, the event last"
 
 
@@ -59,26 +55,10 @@ def read_design(table: Any, make_terms: MakeTerms | None, options: RegressionOpt
         incomplete=rows.shape[1] - len(outcome),
         script_terms=tuple(terms.columns),
         encoding=terms.encoding,
-        defects=tuple(_find_missing_by_outcome(read)) if options.has_binary_outcome else (),
+        defects=tuple(find_missing_by_outcome(dict(read), options)),
     )
     _check_values(design)
     return design
-
-
-def _find_missing_by_outcome(read: Sequence[tuple[str, Block]]) -> Iterator[Defect]:
-    """Yield a defect for each column whose missing values remove all events, or all other rows. read: outcome first."""
-    (outcome_name, outcome), *others = read
-    has_event, has_none = outcome == 1, outcome == 0
-    if not has_none.any() and min(has_event.sum(), np.isnan(outcome).sum()) >= _FEWEST_OMITTED:
-        yield Defect("MissingByOutcome", _ONLY_EVENTS.format(outcome_name), names=(outcome_name,))
-    if min(has_event.sum(), has_none.sum()) < _FEWEST_OMITTED:
-        return
-    for name, values in others:
-        is_present = ~np.isnan(values)
-        shares = is_present[has_event].mean(), is_present[has_none].mean()
-        if min(shares) <= _STRAY_SHARE and max(shares) >= _USUAL_SHARE:
-            what = _ONLY_EVENTS if shares[0] > shares[1] else _NO_EVENTS
-            yield Defect("MissingByOutcome", what.format(name), names=(name,))
 
 
 def _read_outcome(column: Any, options: RegressionOptions) -> Block:
@@ -153,5 +133,8 @@ def _check_values(design: Design) -> None:
         raise ValueError(f"the exposure {options.exposure!r} has values of 0 or less; give each row its time at risk")
     if (design.weights < 0).any():
         raise ValueError(f"the weights {options.weights!r} have negative values; correct them")
+    if options.standard_errors is None and (design.weights > 1).any() and not (design.weights % 1).any():
+        fix = "set standardErrors to Model if they count patients, or to Robust if they are sampling weights"
+        raise ValueError(f"the weights {options.weights!r} are whole numbers, which have two meanings; {fix}")
     if options.family != "Linear" and (np.abs(design.offset) > _LARGEST_OFFSET).any():
         raise ValueError(f"the offset {options.offset!r} has values beyond ±{_LARGEST_OFFSET:g}; pass its logarithm")
