@@ -11,6 +11,8 @@ import torch
 import transformers
 
 import fedjob
+from fedjob import testing
+from fedjob.api import FedAvg
 from fedjob.client.weights.frozen import FrozenTensors
 from fedjob.tensors.tree import in_memory, with_layout
 from fedjob.training import weights
@@ -29,6 +31,31 @@ def base(tmp_path):
     config = transformers.LlamaConfig(vocab_size=50, tie_word_embeddings=True, pad_token_id=0, **sizes)
     transformers.LlamaForCausalLM(config).save_pretrained(tmp_path / "base")
     return str(tmp_path / "base")
+
+
+@pytest.mark.parametrize("merges_in_each_round", [True, False])
+def test_an_adapter_may_be_merged_only_after_the_last_round(base, merges_in_each_round):
+    def main():
+        model = peft.get_peft_model(LM.from_pretrained(base), peft.LoraConfig(task_type="CAUSAL_LM"))
+        fedjob.init(weights.offered(model))
+        while fedjob.is_running():
+            fedjob.receive(into=model)
+            if fedjob.is_evaluate():
+                fedjob.send(fedjob.FLModel(metrics={"loss": model(TOKENS, labels=TOKENS).loss.item()}))
+                continue
+            model(TOKENS, labels=TOKENS).loss.backward()
+            torch.optim.SGD(model.parameters(), lr=1).step()
+            fedjob.send(fedjob.FLModel(params=weights.offered(model)))
+            if merges_in_each_round:
+                model.merge_adapter()
+        model.merge_adapter()
+
+    workflow = FedAvg(rounds=1, options={"evaluate": True})
+    if merges_in_each_round:
+        with pytest.raises(fedjob.JobFailed, match="still merged into its base"):
+            testing.run(workflow, None, {"a": testing.Script(main)})
+    else:
+        assert testing.run(workflow, None, {"a": testing.Script(main)}).history[-1].metrics
 
 
 def trained_and_published(module, folder):

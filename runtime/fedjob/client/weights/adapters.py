@@ -93,6 +93,13 @@ def _as_json(value: Any) -> Any:
     return value if value is None or isinstance(value, str | int | float) else str(value)
 
 
+def is_merged(module: Any) -> bool:
+    """Return whether an adapter is merged into its base, so that the module ignores the adapter's own tensors."""
+    if (tuners := sys.modules.get("peft.tuners.tuners_utils")) is None:
+        return False
+    return any(isinstance(layer, tuners.BaseTunerLayer) and layer.merged for layer in module.modules())
+
+
 def is_reference(name: str) -> bool:
     """Return whether a tensor belongs to the frozen adapter that TRL keeps as the reference model."""
     return _REFERENCE.search(name) is not None

@@ -16,6 +16,7 @@ from ...model.description import Description, listed, unpacked
 from ...model.header import Header, read_header
 from ...model.model_settings import ModelSettings
 from ...model.task_kinds import DESCRIBE, OFFER
+from ...telemetry.warnings import MODEL_NOT_LOADED
 from ...tensors import precision
 from ..messages import task_meta
 from . import adapters, leaves, left_behind
@@ -28,6 +29,10 @@ if TYPE_CHECKING:
     from ...api.config import SiteConfig
     from ...transport.wire import wire_pb2 as wire
 
+_MERGED = (
+    "the adapter is still merged into its base, so the global model has no effect; call merge_adapter() only after the "
+    "last round, or on a copy of the model"
+)
 log = logging.getLogger("fedjob")
 
 
@@ -99,6 +104,8 @@ class ModuleWatch:
         if why := self.frozen.describe(travelling).mismatch(known):
             raise ValueError(why)
         self._check_labels(known.settings)
+        if adapters.is_merged(self.module):
+            self._report_defect(Defect(MODEL_NOT_LOADED, _MERGED))
 
     def _check_labels(self, settings: ModelSettings | None) -> None:
         """Report a shared classifier of transformers whose outputs mean other classes here than in the job's model."""
