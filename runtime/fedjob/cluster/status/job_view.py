@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from ...api.v1alpha1.defects import Acceptance
 from ...api.v1alpha1.reasons import DERIVED, JOB_CONDITIONS, SITE_JOB_CONDITIONS, SITE_REASONS, UNAVAILABLE, Condition
 from ...api.v1alpha1.workflows import read_rounds
 from ...base.text.formatting import plural, warning_text
@@ -113,7 +114,7 @@ class JobView(Headline):
     """A job in full.
 
     privacy: lines on its protections. obstacles: without what `sites` states. warnings: as lines, by reason and
-    message. ending: why it completed without all its rounds.
+    message. ending: why it completed without all its rounds. accepted: the entries of `spec.accept`.
     """
 
     attempt: int
@@ -128,6 +129,7 @@ class JobView(Headline):
     warnings: Mapping[tuple[str, str], str]
     ending: Obstacle | None
     external: tuple[ExternalResult, ...]
+    accepted: tuple[str, ...]
 
 
 def summarize(job: Raw) -> Headline:
@@ -169,6 +171,7 @@ def describe(job: Raw, *, remedies: bool = True) -> JobView:
         warnings=_warnings(job),
         ending=_ending(job),
         external=tuple(_describe_external(result) for result in progress.get("external") or ()),
+        accepted=tuple(one_line(str(Acceptance.model_construct(**each))) for each in job["spec"].get("accept") or ()),
     )
 
 

@@ -52,6 +52,8 @@ def lines(before: Raw | None, now: Raw) -> list[str]:
     known = {obstacle.text for obstacle in old.obstacles}
     told += [obstacle.text for obstacle in new.obstacles if obstacle.text not in known]
     told += [_write_external(result).plain for result in new.external if result not in old.external]
+    if new.accepted and new.state == "Complete" and old.state != "Complete":
+        told.append(_write_accepted(new).plain)
     if new.shortfall and not old.shortfall:
         told.append(new.shortfall)
     return told + [text for key, text in new.warnings.items() if key not in old.warnings]
@@ -86,6 +88,8 @@ def render(job: Raw) -> RenderableType:
         parts += [Text(""), _site_table(view.sites), *_site_remedies(view.sites)]
     if view.privacy:
         parts += [Text(""), *map(Text, view.privacy)]
+    if view.accepted:
+        parts += [Text(""), _write_accepted(view)]
     if view.obstacles:
         parts += [Text(""), *(_obstacle(obstacle, "bold red") for obstacle in view.obstacles)]
     if view.warnings:
@@ -93,6 +97,10 @@ def render(job: Raw) -> RenderableType:
     if view.ending:
         parts += [Text(""), _obstacle(view.ending, "green")]
     return Group(*parts)
+
+
+def _write_accepted(view: JobView) -> Text:
+    return Text(f"Accepted as intended: {'; '.join(view.accepted)}")
 
 
 def _headline(view: JobView) -> Text:

@@ -33,6 +33,18 @@ def job(message):
     return {"metadata": {"name": "digits", "namespace": "n"}, "spec": {"workflow": {"rounds": 3}}, "status": status}
 
 
+def test_accepted_defects_are_shown_once_the_job_is_complete():
+    failed = job(SHORT)
+    failed["spec"]["accept"] = [{"reason": "SiteStateLost", "site": "a"}]
+    complete = failed | {"status": {"state": "Complete"}}
+    accepted = "Accepted as intended: SiteStateLost (site a)"
+    page = StringIO()
+    Console(width=2000, file=page).print(render(complete))
+    assert accepted in page.getvalue()
+    assert accepted in lines(failed, complete)
+    assert lines(complete, complete) == []
+
+
 @pytest.mark.parametrize("message", [SHORT, LONG], ids=["whole", "cut"])
 def test_a_cause_that_three_conditions_quote_is_shown_once(message):
     page = StringIO()
