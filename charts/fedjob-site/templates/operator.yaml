@@ -62,6 +62,9 @@ spec:
       serviceAccountName: {{ $name | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
+      tolerations:  # by default, a lost node would keep the site offline for five minutes
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       securityContext: {{- include "fedjob-site.podSecurity" . | nindent 8 }}
       {{- $pull := include "fedjob-site.pull" . | fromJson }}
       {{- with $pull.secrets }}

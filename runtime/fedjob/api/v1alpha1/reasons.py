@@ -129,7 +129,8 @@ _PODS: Final = {
     NODE_IS_COMING: Reason("The Cluster Autoscaler or Karpenter is adding a node for the pod."),
     "Unschedulable": Reason(
         "No node has room for the pod; the scheduler's message counts the nodes that each cause rules out.",
-        "If no node has the resource, follow the message. Otherwise wait, request less, or free, add or restore a node.",
+        "If no node has the resource, follow the message. Otherwise wait, request less, or free, add or restore a node. "
+        "If a site's node is gone with its disk, delete the job's claims with the roles state and records there.",
     ),
     "NodesTainted": Reason(
         "The nodes that may have room have a taint that the pod does not tolerate.",
