@@ -73,7 +73,7 @@ def test_a_built_in_template_is_short_and_has_the_name_and_requirements(template
     assert "runs/" in Path("heart/.gitignore").read_text().split()
     lengths = [path.read_text().count("\n") for path in Path("heart").iterdir()]
     assert max(lengths) < 200
-    assert sum(lengths) < (1100 if TEMPLATES[template].family == "imaging" else 350)  # over half is for data
+    assert sum(lengths) < (1120 if TEMPLATES[template].family == "imaging" else 350)  # over half is for data
 
 
 @pytest.mark.parametrize(

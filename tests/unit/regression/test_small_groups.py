@@ -92,8 +92,8 @@ PLANTS = [  # with the families and the options that each needs
     (plant_only_outcome, FAMILIES, {}),
     (plant_only_change, ["Linear"], {"offset": "shift"}),
     (plant_only_offset, FAMILIES, {"offset": "shift"}),
-    (plant_only_weight, FAMILIES, {"weights": "w"}),
-    (fill_with_light_rows, FAMILIES, {"weights": "w"}),
+    (plant_only_weight, FAMILIES, {"weights": "w", "standardErrors": "Robust"}),
+    (fill_with_light_rows, FAMILIES, {"weights": "w", "standardErrors": "Robust"}),
     (fill_with_omitted_site, ["Logistic"], {"siteEffects": True}),
     (fill_with_treated_site, ["Linear", "Logistic", "Poisson"], {"siteEffects": True}),
     (fill_with_treated_site, ["Cox"], {}),
@@ -199,7 +199,7 @@ def test_the_exposures_of_a_category_must_pass_the_rule(family, option, column, 
 
 def test_cases_count_although_the_controls_have_far_higher_weights():
     rows = draw_rows(np.random.default_rng(0), "Logistic").assign(w=lambda t: np.where(t.y, 1, 500))
-    result = run(divide(rows), describe_model("Logistic", predictors=PREDICTORS, weights="w"))
+    result = run(divide(rows), describe_model("Logistic", predictors=PREDICTORS, weights="w", standardErrors="Robust"))
     assert result.history[0].details.estimates.rows == len(rows)
 
 

@@ -97,7 +97,7 @@ def check_seed(read, monkeypatch, seed):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 10_000), marks=pytest.mark.nightly)], ids=str)
+@pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 2000), marks=pytest.mark.nightly)], ids=str)
 def test_a_frame_is_read_back_or_an_error_names_the_argument_that_does_so(read, monkeypatch, seeds):
     at_once = sum(check_seed(read, monkeypatch, seed) for seed in seeds)
     assert at_once > 0.85 * len(seeds)

@@ -157,6 +157,7 @@ def summarize(job: Raw) -> Headline:
 def describe(job: Raw, *, remedies: bool = True) -> JobView:
     """Return the whole view of a FederatedJob. remedies: the caller shows those too."""
     status, progress = job.get("status") or {}, _progress(job)
+    accepted = (job.get("spec") or {}).get("accept") or ()
     return JobView(
         **vars(summarize(job)),
         attempt=status.get("attempt") or 1,
@@ -171,7 +172,7 @@ def describe(job: Raw, *, remedies: bool = True) -> JobView:
         warnings=_warnings(job),
         ending=_ending(job),
         external=tuple(_describe_external(result) for result in progress.get("external") or ()),
-        accepted=tuple(one_line(str(Acceptance.model_construct(**each))) for each in job["spec"].get("accept") or ()),
+        accepted=tuple(one_line(str(Acceptance.model_construct(**each))) for each in accepted),
     )
 
 

@@ -53,8 +53,9 @@ def test_a_job_completes_and_wastes_no_node(empty_world, seed):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
-def test_many_jobs_complete_and_waste_no_node(empty_world):
-    jobs = [simulate(empty_world(), seed) for seed in range(200)]
+@pytest.mark.parametrize("count", [30, pytest.param(200, marks=pytest.mark.full)])
+def test_many_jobs_complete_and_waste_no_node(empty_world, count):
+    jobs = [simulate(empty_world(), seed) for seed in range(count)]
     pools = [pool for job in jobs for pool in job.pools.values()]
     idle_hours = sorted(job.idle_gpu_seconds / HOUR for job in jobs)
     print(f"{sum(pool.used for pool in pools)} nodes, of which {sum(pool.lost for pool in pools)} were preempted")  # noqa: T201
